@@ -281,6 +281,16 @@ func (d *envoyDefaults) countSamePodRetries(condition string) uint32 {
 	return retries
 }
 
+// formatAges returns the range of a cluster's maximum age on many nodes.
+func formatAges(t *testing.T, buildOn func(node string) *clusterv3.Cluster) string {
+	t.Helper()
+	var ages []float64
+	for i := range 100 {
+		ages = append(ages, readHTTPOptions(t, buildOn(fmt.Sprint(i))).GetCommonHttpProtocolOptions().GetMaxConnectionDuration().AsDuration().Seconds())
+	}
+	return fmt.Sprintf("replaced after %v to %v seconds", math.Floor(slices.Min(ages)), math.Ceil(slices.Max(ages)))
+}
+
 // formatEjection returns value if the cluster ejects pods at all.
 func (d *envoyDefaults) formatEjection(value string) string {
 	if d.service.GetOutlierDetection() == nil {
@@ -306,9 +316,16 @@ func (d *envoyDefaults) listRows() [][2]string {
 	toAffinity := readHTTPOptions(t, requireBuilt(t)(resource.KubeCluster(resource.KubePort{
 		Class: port.ClassHTTP, At: netip.MustParseAddrPort("10.96.0.10:80"), TrustDomain: "td", Affinity: &resource.KubeAffinity{},
 	})).(*clusterv3.Cluster))
-	toImport := readHTTPOptions(t, requireBuilt(t)(resource.Cluster(resource.ServiceCluster{
-		Name: "payments.shop.mesh-b.example", Protocol: port.HTTP, TrustDomain: "mesh-b.example", Imported: true,
-	})).(*clusterv3.Cluster))
+	toImport := func(node string) *clusterv3.Cluster {
+		return requireBuilt(t)(resource.Cluster(resource.ServiceCluster{
+			Node: node, Name: "payments.shop.mesh-b.example", Protocol: port.HTTP, TrustDomain: "mesh-b.example", Imported: true,
+		})).(*clusterv3.Cluster)
+	}
+	toPods := func(node string) *clusterv3.Cluster {
+		return requireBuilt(t)(resource.KubeCluster(resource.KubePort{
+			Node: node, Class: port.ClassHTTP, At: netip.MustParseAddrPort("10.96.0.10:80"), TrustDomain: "td",
+		})).(*clusterv3.Cluster)
+	}
 	_, toPodIP := listProxyFilters(t, buildServiceListeners(t)[2])
 	retry, backoff := toService.GetRetryPolicy(), toService.GetRetryPolicy().GetRetryBackOff()
 	outlier := d.service.GetOutlierDetection()
@@ -363,9 +380,9 @@ func (d *envoyDefaults) listRows() [][2]string {
 
 		{"Idle timeout from an application to the mesh", formatProtoDuration(d.managers[0].GetCommonHttpProtocolOptions().GetIdleTimeout())},
 		{"Idle timeout between pods", formatProtoDuration(toService.GetCommonHttpProtocolOptions().GetIdleTimeout())},
-		{"Maximum age of a connection between pods", "replaced after " + formatProtoDuration(toService.GetCommonHttpProtocolOptions().GetMaxConnectionDuration())},
+		{"Maximum age of an HTTP connection between pods", formatAges(t, toPods)},
 		{"Maximum age of an HTTP connection to a Service with session affinity", "replaced after " + formatProtoDuration(toAffinity.GetCommonHttpProtocolOptions().GetMaxConnectionDuration())},
-		{"Maximum age of an HTTP connection to another mesh", "replaced after " + formatProtoDuration(toImport.GetCommonHttpProtocolOptions().GetMaxConnectionDuration())},
+		{"Maximum age of an HTTP connection to another mesh", formatAges(t, toImport)},
 		{"Idle timeout from the mesh to an application", formatProtoDuration(toApp.GetCommonHttpProtocolOptions().GetIdleTimeout())},
 		{"Idle timeout between pods if a Service has a plaintext endpoint", formatProtoDuration(toPlaintext.GetCommonHttpProtocolOptions().GetIdleTimeout())},
 		{"Idle timeout for raw TCP", requireSame(t, d.proxies, func(p *tcpproxyv3.TcpProxy) string { return formatProtoDuration(p.GetIdleTimeout()) })},

@@ -1,19 +1,6 @@
 package model
 
-import (
-	"net/netip"
-	"time"
-)
-
-const (
-	// PolicyChangeTimeout is how long a change counts as recent. Network plugins usually apply a policy within a few seconds.
-	PolicyChangeTimeout = 30 * time.Second
-	// MaxPolicyLookupDelay limits the random delay before a node lists the pods of a changed policy. All nodes see the change at
-	// the same moment.
-	MaxPolicyLookupDelay = 4 * time.Second
-	// MissedChangeTimeout is the age up to which a policy or a label may have been written while no registrar ran.
-	MissedChangeTimeout = 10 * time.Minute
-)
+import "net/netip"
 
 // Isolation says which NetworkPolicies restrict a pod. Calls to mesh hostnames come from nodes, so policies cannot
 // decide them by their client.
@@ -34,8 +21,6 @@ type PluginPolicies struct {
 	Namespace string
 	// Names holds the first few policies, each with its kind. It is empty if there are none.
 	Names []string
-	// IsChange is false if open connections are known to be newer than the policies.
-	IsChange bool
 }
 
 // ServicePath is an address that a client dials, and an endpoint that the mesh dials instead.
@@ -51,27 +36,4 @@ type ServiceBlock struct {
 	Range           netip.Prefix
 	Service         ServiceKey
 	IsExcepted      bool
-}
-
-// PolicyChanges says which calls the NetworkPolicies may have begun to deny a moment ago. Network plugins apply a policy
-// only to new connections, so Envoy must not keep sending requests over its pooled ones.
-type PolicyChanges struct {
-	// Servers are the namespaces in which some pods may have begun to deny callers.
-	Servers []string
-	// Clients are the pods of this node that may have lost access to any server. They have no UID.
-	Clients []PodRef
-}
-
-// IsEmpty reports whether no call is affected.
-func (c PolicyChanges) IsEmpty() bool { return len(c.Servers)+len(c.Clients) == 0 }
-
-// PooledCluster describes a cluster whose HTTP connections Envoy reuses.
-type PooledCluster struct {
-	Name string
-	// Namespace is the service's.
-	Namespace string
-	// Pods are the endpoints. A pod's name is empty if it is unknown.
-	Pods []PodRef
-	// Targets are the endpoints' addresses with their target ports, if Envoy dials them from the client pods.
-	Targets []netip.AddrPort
 }

@@ -177,8 +177,6 @@ const (
 	// OwnerKey holds Workload.Owner of a pod whose service is named after DefaultAccount. It lets each node detect
 	// unrelated workloads in that service without listing the pods of other nodes.
 	OwnerKey = "aether.io/owner"
-	// RelabeledKey holds Workload.Relabeled in Unix seconds. A new value makes the callers' nodes replace their pooled connections.
-	RelabeledKey = "aether.io/relabeled"
 )
 
 // PortStatus is one served port and its health.

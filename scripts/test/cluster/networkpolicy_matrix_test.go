@@ -24,9 +24,10 @@ import (
 )
 
 const (
-	// policyDelay is how long docs/reference/network-policies.md gives a new deny. It also covers the 2 seconds for which the mesh
-	// may still refuse a pod IP that a removed policy had made unreachable.
-	policyDelay = 10 * time.Second
+	// policyDelay is how long docs/reference/network-policies.md gives a new deny.
+	policyDelay = 30 * time.Second
+	// networkDelay is how long the lab's networks may take to apply a policy that a test cannot observe.
+	networkDelay = 10 * time.Second
 	// blockedTimeout is how long a denied call waits after the allowed calls have finished, because a network may drop its
 	// packets silently.
 	blockedTimeout = 2 * time.Second

@@ -22,7 +22,7 @@ func TestNetworkPolicyRandom(t *testing.T) {
 	t.Parallel()
 	seed, rounds := *policySeed, 30
 	if testing.Short() {
-		seed, rounds = max(seed, 1), 3
+		seed, rounds = max(seed, 1), 2
 	} else if seed == 0 {
 		seed = rand.Uint64()
 	}

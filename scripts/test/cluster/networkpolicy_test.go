@@ -3,7 +3,10 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
+	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -42,7 +45,7 @@ func TestNetworkPolicyPorts(t *testing.T) {
 			c.createPolicies(t, namespace, ingress)
 			awaitEnforced(t, server.Pod, 9090)
 			awaitEnforced(t, findPeer(t, peers, "by-name").Pod, 9090)
-			time.Sleep(policyDelay)
+			time.Sleep(networkDelay) // no call has opened a connection yet
 			c.wantMatrix(t, packets, peers, allowed, want)
 			// The server knows the client's identity, so the TLS is mutual.
 			c.awaitResponses(t, client.Pod, "http://"+server.clusterIP, want, "by-number:8080")
@@ -59,35 +62,76 @@ func findPeer(t *testing.T, peers []peer, name string) peer {
 	return peers[i]
 }
 
-// A new policy stops new requests, although the mesh has pooled connections that a client keeps busy. The requests work
-// again when the policy is deleted.
+// Every deny stops new requests, although the mesh has pooled connections that clients keep busy: a new ingress or egress
+// policy, a policy that reaches a running server only later, and a firewall. No registrar can see the last two. The requests
+// work again when the denies are removed.
 func TestNetworkPolicyNewDeny(t *testing.T) {
 	t.Parallel()
 	const namespace = "deny"
-	a := startPolicyApp(t, namespace)
-	busy := a.startLoad(t, a.caller.Pod, 20, "-keepalive=false", "-timeout=1s", a.serverURL)
-	for _, tt := range []struct {
-		direction, rules string
-		selected         peer
-	}{
-		{"ingress", denyIngress, a.server},
-		// Its denied ingress shows when the network enforces this policy.
-		{"egress", "policyTypes: [Ingress, Egress], egress: [{to: [{podSelector: {matchLabels: {app: control}}}]}]", a.caller},
-	} {
-		a.createPolicies(t, namespace, renderAppPolicy(tt.selected.Name, tt.rules))
-		awaitEnforced(t, tt.selected.Pod, 7000)
-		t.Run(tt.direction, func(t *testing.T) { a.wantDenied(t, a.caller.Pod, a.serverURL, a.controlURL) })
-		a.deletePolicies(t, namespace)
-		a.awaitServer(t)
+	c := newPolicyScenario(t, namespace)
+	c.setServicesLabel(t, namespace, mutualTLS)
+	unmeshed := strings.Replace(renderPeer("late", "node2"), "labels:", `annotations: {aether.io/services: "false"}, labels:`, 1)
+	c.apply(t, namespace, renderPeer("client", "node1")+renderPeer("confined", "node1")+unmeshed+
+		renderPeer("control", "node2")+renderPeer("open", "node2")+renderPeer("server", "node2")+renderPeer("walled", "node2")+
+		renderPolicy("late", "podSelector: {matchLabels: {isolated: late}}, "+denyIngress))
+	peers := c.awaitPeers(t, namespace, 7)
+	find := func(name string) peer { return findPeer(t, peers, name) }
+	calls := map[string]meshCall{
+		"ingress": {find("client").Pod, "http://" + find("server").clusterIP}, "egress": {find("confined").Pod, "http://" + find("open").clusterIP},
+		"late": {find("client").Pod, "http://" + find("late").clusterIP}, "firewall": {find("client").Pod, "http://" + find("walled").clusterIP},
 	}
-	busy.Stop(t, load.Want{AnyFailure: true})
+	c.awaitResponses(t, calls["late"].from, calls["late"].url, plaintext, "late:8080")
+	for name, server := range map[string]string{"ingress": "server", "egress": "open", "firewall": "walled"} {
+		c.awaitResponses(t, calls[name].from, calls[name].url, mutualTLS, server+":8080")
+	}
+	var busy []*load.Load
+	for _, call := range calls {
+		busy = append(busy, c.startLoad(t, call.from, 20, "-keepalive=false", "-timeout=1s", call.url))
+	}
+	for _, l := range busy {
+		l.AwaitCalls(t, 20)
+	}
+
+	// The denied ingress of confined shows when the network enforces its policy.
+	c.createPolicies(t, namespace, renderAppPolicy("server", denyIngress)+
+		renderAppPolicy("confined", "policyTypes: [Ingress, Egress], egress: [{to: [{podSelector: {matchLabels: {app: control}}}]}]"))
+	c.kubectl(t, "-n", namespace, "label", "pod", "late", "isolated=late")
+	openFirewall := c.closeFirewall(t, find("walled").Pod)
+	for _, name := range []string{"server", "confined", "late", "walled"} {
+		awaitEnforced(t, find(name).Pod, 7000)
+	}
+	time.Sleep(policyDelay)
+	for name, call := range calls {
+		t.Run(name, func(t *testing.T) { c.wantDenied(t, call.from, call.url, "http://"+find("control").clusterIP) })
+	}
+
+	c.deletePolicies(t, namespace)
+	openFirewall()
+	c.awaitStatus(t, "200", slices.Collect(maps.Values(calls))...)
+	for _, l := range busy {
+		l.Stop(t, load.Want{AnyFailure: true})
+	}
 }
 
-// policyApp has a client, and two Services on the other node. Policies deny the calls to server, but not to control.
+// closeFirewall makes a pod's node drop the new connections that it forwards to the pod, until the result is called or the test ends.
+func (c *cluster) closeFirewall(t *testing.T, pod *corev1.Pod) (open func()) {
+	t.Helper()
+	table := "table ip firewall_" + pod.Namespace
+	c.inNode(t, pod.Spec.NodeName, "nft", table+" { chain forward { type filter hook forward priority -200; ip daddr "+pod.Status.PodIP+" ct state new drop; }; }")
+	open = sync.OnceFunc(func() {
+		if out, err := c.nodeCommand(context.WithoutCancel(t.Context()), pod.Spec.NodeName, "nft", "delete "+table).CombinedOutput(); err != nil {
+			t.Errorf("delete %s: %v: %s", table, err, out)
+		}
+	})
+	t.Cleanup(open)
+	return open
+}
+
+// policyApp has a client, and a Service on the other node.
 type policyApp struct {
 	*cluster
-	caller, server        peer
-	serverURL, controlURL string
+	caller, server peer
+	serverURL      string
 }
 
 // startPolicyApp starts the application in a labeled namespace without policies.
@@ -95,25 +139,18 @@ func startPolicyApp(t *testing.T, namespace string) policyApp {
 	t.Helper()
 	c := newPolicyScenario(t, namespace)
 	c.setServicesLabel(t, namespace, mutualTLS)
-	c.apply(t, namespace, renderPeer("client", "node1")+renderPeer("server", "node2")+renderPeer("control", "node2"))
-	peers := c.awaitPeers(t, namespace, 3)
+	c.apply(t, namespace, renderPeer("client", "node1")+renderPeer("server", "node2"))
+	peers := c.awaitPeers(t, namespace, 2)
 	server := findPeer(t, peers, "server")
-	a := policyApp{c, findPeer(t, peers, "client"), server, "http://" + server.clusterIP, "http://" + findPeer(t, peers, "control").clusterIP}
-	a.awaitServer(t)
+	a := policyApp{c, findPeer(t, peers, "client"), server, "http://" + server.clusterIP}
+	a.awaitResponses(t, a.caller.Pod, a.serverURL, mutualTLS, "server:8080")
 	return a
 }
 
-// awaitServer waits until the client's requests reach the server with mutual TLS.
-func (a policyApp) awaitServer(t *testing.T) {
-	t.Helper()
-	a.awaitResponses(t, a.caller.Pod, a.serverURL, mutualTLS, "server:8080")
-}
-
-// wantDenied waits for policyDelay, and then checks that no application responds to any of several calls to a URL. A concurrent
+// wantDenied checks that no application responds to any of several calls to a URL. A concurrent
 // call to the control URL must get a response, which shows that the calls had enough time.
 func (c *cluster) wantDenied(t *testing.T, caller *corev1.Pod, url, control string) {
 	t.Helper()
-	time.Sleep(policyDelay)
 	const calls = 10 // each of Envoy's workers has its own pool
 	args := append([]string{"reach", "-expect=1", "-timeout=" + blockedTimeout.String(), control}, slices.Repeat([]string{url}, calls)...)
 	var servers []answer.Reach
@@ -154,8 +191,8 @@ func TestNetworkPolicyHostnames(t *testing.T) {
 	c.awaitStatus(t, "200", meshCall{client, server})
 
 	c.createPolicies(t, namespace, renderAppPolicy("server", denyIngress))
-	c.wantDenied(t, client, server, control)
 	c.awaitEvent(t, namespace, "server", "IsolatedByNetworkPolicy", "")
+	c.wantDenied(t, client, server, control)
 
 	c.kubectl(t, "-n", namespace, "annotate", "pod", "server", "inbound.aether.io/allow=*=anyone")
 	c.awaitStatus(t, "200", meshCall{client, server})

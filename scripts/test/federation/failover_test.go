@@ -196,7 +196,6 @@ func (w failoverWorld) checkWeightedRoute(t *testing.T) {
 func (w failoverWorld) checkEgressPolicy(t *testing.T) {
 	_, b := w.deployBoth(t, "billing")
 	denied, batch := w.B.AddPod(t, "web", node.PodSpec{Name: "denied"}), w.B.AddPod(t, "batch", node.PodSpec{Name: "batch"})
-	w.B.PatchPod(t, &node.Pod{Spec: denied.Endpoint.Spec}, `{"metadata": {"labels": {"app": "denied"}}}`)
 	b.ListEndpoints(t)
 	awaitHTTP(t, denied, b.Address(80), "200 billing-a:8080")
 	awaitHTTP(t, batch, b.Address(80), "200 billing-a:8080")
@@ -205,8 +204,6 @@ func (w failoverWorld) checkEgressPolicy(t *testing.T) {
 	runNft(t, w.B.Mesh.Netns(), "table inet egress_policy { chain deny { type filter hook forward priority filter; ip saddr "+denied.IP.String()+
 		" tcp dport 15443 ct state new reject with tcp reset; }; }")
 	defer runNft(t, w.B.Mesh.Netns(), "delete table inet egress_policy")
-	w.B.Apply(t, `{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: no-egress, namespace: shop},
-spec: {podSelector: {matchLabels: {app: denied}}, policyTypes: [Egress]}}`)
 	awaitTCP(t, denied, b.Address(5432), "")
 	awaitHTTP(t, denied, b.Address(80), "503 pod not reached")
 	calls.AwaitCalls(t, callsPerStep/6)

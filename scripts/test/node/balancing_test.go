@@ -60,7 +60,6 @@ func TestBalancing(t *testing.T) {
 	t.Run("ejection", s.checkEjection)
 	t.Run("slow start", s.checkSlowStart)
 	t.Run("sticky sessions", s.checkStickySessions)
-	t.Run("policy changes", s.checkPolicyChanges)
 	wantNothingRejected(t, c.node)
 }
 

@@ -40,19 +40,20 @@ func TestNetworkPolicies(t *testing.T) {
 	c := startAccessCluster(t, shop, "pooled", "isolated", "ports", "calico", "ranges")
 	c.Apply(t, apiservertest.FormatStandIn("crd.projectcalico.org/v1", "NetworkPolicy", "Namespaced"))
 	client := c.addNamed(t, shop, servingPod("client"))
-	t.Run("pooled connections", func(t *testing.T) { c.checkPooledConnections(t, client) })
+	// The connections reach their maximum age during the next subtests.
+	awaitAged := c.holdPooledConnections(t, client)
 	t.Run("unused connections", func(t *testing.T) { c.checkUnusedConnections(t, client) })
-	t.Run("label on another node", func(t *testing.T) { c.checkRemoteLabel(t, client) })
 	t.Run("Calico", func(t *testing.T) { c.checkCalicoPolicy(t, client) })
 	t.Run("Service range", func(t *testing.T) { c.checkServiceRange(t, client) })
+	t.Run("pooled connections", awaitAged)
 	t.Run("mesh hostnames", func(t *testing.T) { c.checkIsolatedPod(t, client) })
 	t.Run("port 15009", func(t *testing.T) { c.checkPoliciesAddUp(t, client) })
 }
 
-// checkPooledConnections checks that a new policy applies to the requests on open connections, even if the network plugin
-// enforces it later than the registrar sees it. Allowed requests do not fail, and WebSockets and raw TCP
-// connections stay open.
-func (c *cluster) checkPooledConnections(t *testing.T, client *node.Pod) {
+// holdPooledConnections keeps calling two servers, and lets a firewall that no registrar sees reject new connections to one of them.
+// The result checks that this stops its requests, that the other server's requests move to new connections without a failure, and
+// that WebSockets and raw TCP connections stay open.
+func (c *cluster) holdPooledConnections(t *testing.T, client *node.Pod) (check func(*testing.T)) {
 	t.Helper()
 	var open []*heldStream
 	addServer := func(name string) (*node.Pod, []*heldStream) {
@@ -77,24 +78,21 @@ func (c *cluster) checkPooledConnections(t *testing.T, client *node.Pod) {
 		open = append(open, holdTCP(t, client, g.service.Address(5433)))
 		return g.Pod, requests
 	}
-	early, toEarly := addServer("early")
-	late, toLate := addServer("late")
-	blockConnections(t, early, "", "reject with tcp reset")
-	wantAlive(t, toEarly...)
+	denied, toDenied := addServer("denied")
+	allowed, toAllowed := addServer("allowed")
+	blockConnections(t, denied, "", "reject with tcp reset")
+	wantAlive(t, toDenied...)
 	var dials []packetRule
 	for _, number := range []int{8080, 15008} {
-		dials = append(dials, addPacketRule(t, late, fmt.Sprint("port", number), "prerouting priority -400", fmt.Sprint("iif != lo tcp flags syn tcp dport ", number, " counter")))
+		dials = append(dials, addPacketRule(t, allowed, fmt.Sprint("port", number), "prerouting priority -400", fmt.Sprint("iif != lo tcp flags syn tcp dport ", number, " counter")))
 	}
-
-	c.Apply(t, fmt.Sprintf(denyIngress, "pooled"))
-	awaitClosed(t, toEarly...)
-	for _, rule := range dials {
-		wait.Until(t, "Envoy has replaced its connection to "+rule.table, func() bool { return rule.countPackets(t) > 0 })
+	return func(t *testing.T) {
+		awaitClosed(t, toDenied...)
+		for _, rule := range dials {
+			wait.Until(t, "Envoy has replaced its connection to "+rule.table, func() bool { return rule.countPackets(t) > 0 })
+		}
+		wantAlive(t, append(open, toAllowed...)...)
 	}
-	wantAlive(t, toLate...)
-	blockConnections(t, late, "", "reject with tcp reset")
-	awaitClosed(t, toLate...)
-	wantAlive(t, open...)
 }
 
 // checkUnusedConnections checks that Envoy keeps no raw TCP connection without a caller. A later call would get it, and bypass a

@@ -3,10 +3,7 @@ package pluginpolicy
 import (
 	"maps"
 	"slices"
-	"time"
 
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/tools/cache"
 
 	kubewatch "github.com/portolan-mesh/portolan/registrar/internal/kube/watch"
@@ -16,63 +13,32 @@ import (
 // maxNames limits the names in a model.PluginPolicies.
 const maxNames = 3
 
-// object is what the metadata says about a policy.
-type object struct {
-	name     cache.ObjectName
-	revision revision
-	written  time.Time
-}
+// table holds the names of the policies, by kind and namespace. Cluster-wide policies have the namespace "".
+type table map[kind]map[string]map[string]bool
 
-// revision changes with a policy's rules, but not with its status, labels or annotations.
-type revision struct {
-	uid        types.UID
-	generation int64
-}
-
-func readObject(o *metav1.PartialObjectMetadata) object {
-	out := object{name: cache.MetaObjectToName(o), revision: revision{o.UID, o.Generation}, written: o.CreationTimestamp.Time}
-	for _, f := range o.ManagedFields {
-		if f.Subresource == "" && f.Time != nil && f.Time.After(out.written) {
-			out.written = f.Time.Time
-		}
+// apply stores a change of one kind, and returns the new state of each namespace that it touches.
+func (t table) apply(k kind, c kubewatch.Change[cache.ObjectName]) (out []model.PluginPolicies) {
+	var touched []string
+	if c.Complete || t[k] == nil {
+		touched = slices.Collect(maps.Keys(t[k]))
+		t[k] = map[string]map[string]bool{}
 	}
-	return out
-}
-
-// table holds the policies of the kinds that have been listed, by namespace and name. Cluster-wide policies have the namespace "".
-type table map[kind]map[string]map[string]revision
-
-// apply stores a change of one kind, and returns the new state of each namespace whose policies differ.
-func (t table) apply(k kind, c kubewatch.Change[object]) (out []model.PluginPolicies) {
-	former, wasListed := t[k]
-	if c.Complete || !wasListed {
-		t[k] = map[string]map[string]revision{}
-	}
-	stored, isChange := t[k], map[string]bool{}
+	stored := t[k]
 	for _, o := range c.Objects {
-		namespace := o.name.Namespace
-		if c.Deleted || former[namespace][o.name.Name] != o.revision {
-			isChange[namespace] = isChange[namespace] || wasListed || time.Since(o.written) < model.MissedChangeTimeout
+		touched = append(touched, o.Namespace)
+		if stored[o.Namespace] == nil {
+			stored[o.Namespace] = map[string]bool{}
 		}
-		if stored[namespace] == nil {
-			stored[namespace] = map[string]revision{}
+		if stored[o.Namespace][o.Name] = true; c.Deleted {
+			delete(stored[o.Namespace], o.Name)
 		}
-		if stored[namespace][o.name.Name] = o.revision; c.Deleted {
-			delete(stored[namespace], o.name.Name)
-		}
-		if len(stored[namespace]) == 0 {
-			delete(stored, namespace)
+		if len(stored[o.Namespace]) == 0 {
+			delete(stored, o.Namespace)
 		}
 	}
-	if c.Complete {
-		for namespace, revisions := range former {
-			if !maps.Equal(revisions, stored[namespace]) {
-				isChange[namespace] = true
-			}
-		}
-	}
-	for namespace, changed := range isChange {
-		out = append(out, model.PluginPolicies{Namespace: namespace, Names: t.listNames(namespace), IsChange: changed})
+	slices.Sort(touched)
+	for _, namespace := range slices.Compact(touched) {
+		out = append(out, model.PluginPolicies{Namespace: namespace, Names: t.listNames(namespace)})
 	}
 	return out
 }

@@ -1,5 +1,5 @@
 // Package pluginpolicy notices the policies of Calico, Cilium and Antrea, and the admin network policies. It reads only their
-// metadata, so it knows that a policy exists or has changed, but not what the policy selects. The CRDs are optional, and can be
+// metadata, so it knows that a policy exists, but not what the policy selects. The CRDs are optional, and can be
 // installed or removed at any time.
 package pluginpolicy
 
@@ -31,7 +31,7 @@ type Config struct {
 	// Discovery is the REST client of a discovery client.
 	Discovery rest.Interface
 	Objects   metadata.Interface
-	// Sink receives a namespace's state whenever its policies differ. It is never called concurrently, and must not block.
+	// Sink receives a namespace's state whenever its policies may differ. It is never called concurrently, and must not block.
 	Sink func(model.PluginPolicies)
 	// Leaving reports whether the mesh is being uninstalled, so that lost permissions are expected.
 	Leaving func() bool
@@ -95,17 +95,18 @@ func (w *Watcher) watchWhileServed(ctx context.Context, k kind, version string) 
 			w.recordResult(k, err)
 		}
 	}
-	store := kubewatch.Forward(readObject, func(c kubewatch.Change[object]) { w.applyChange(k, c) })
+	readName := func(o *metav1.PartialObjectMetadata) cache.ObjectName { return cache.MetaObjectToName(o) }
+	store := kubewatch.Forward(readName, func(c kubewatch.Change[cache.ObjectName]) { w.applyChange(k, c) })
 	kubewatch.NewReflector(k.String(), requests, &metav1.PartialObjectMetadata{}, store, observe).RunWithContext(served)
 	if ctx.Err() == nil {
-		w.applyChange(k, kubewatch.Change[object]{Complete: true})
+		w.applyChange(k, kubewatch.Change[cache.ObjectName]{Complete: true})
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	delete(w.watched, k)
 }
 
-func (w *Watcher) applyChange(k kind, c kubewatch.Change[object]) {
+func (w *Watcher) applyChange(k kind, c kubewatch.Change[cache.ObjectName]) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, state := range w.policies.apply(k, c) {

@@ -8,12 +8,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/discovery"
-	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/metadata"
 	"k8s.io/client-go/tools/cache"
 
@@ -24,8 +20,7 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
-// The watcher finds CRDs that are installed later, needs only the registrar's ClusterRole, and reports changed rules but no other
-// update.
+// The watcher finds CRDs that are installed later, and needs only the registrar's ClusterRole.
 func TestWatcher(t *testing.T) {
 	t.Parallel()
 	server := apiservertest.Start(t)
@@ -57,34 +52,25 @@ func TestWatcher(t *testing.T) {
 	server.Apply(t, cilium)
 	server.Apply(t, apiservertest.FormatStandIn("policy.networking.k8s.io/v1alpha1", "AdminNetworkPolicy", "Cluster"))
 	server.Apply(t, apiservertest.FormatStandIn("policy.networking.k8s.io/v1alpha2", "ClusterNetworkPolicy", "Cluster"))
-	const policy = "{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: deny, labels: {team: %s}}, spec: {rule: %s}}"
-	server.Apply(t, fmt.Sprintf(policy, "a", "a"))
+	server.Apply(t, "{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: deny}}")
 	wait.Until(t, "the missing permissions are reported", func() bool { return len(w.ListForbidden()) == 3 })
 	role, err := os.ReadFile(repo.Path("registrar/deploy/rbac/registrar.yaml"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	server.Apply(t, string(role))
-	expect("{default [CiliumNetworkPolicy default/deny] true}")
+	expect("{default [CiliumNetworkPolicy default/deny]}")
 	wait.Until(t, "no watch is forbidden", func() bool { return len(w.ListForbidden()) == 0 })
 
-	server.Apply(t, fmt.Sprintf(policy, "b", "a"))
-	client := dynamic.NewForConfigOrDie(server.Admin()).Resource(listKinds()[4].WithVersion("v2")).Namespace("default")
-	if _, err := client.Patch(t.Context(), "deny", types.MergePatchType, []byte(`{"status": {"valid": true}}`), metav1.PatchOptions{}, "status"); err != nil {
-		t.Fatal(err)
-	}
-	// This follows the two updates in the same watch, so they would have been reported before it.
 	server.Apply(t, "{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: other, namespace: kube-system}}")
-	expect("{kube-system [CiliumNetworkPolicy kube-system/other] true}")
+	expect("{kube-system [CiliumNetworkPolicy kube-system/other]}")
 	server.Delete(t, "{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: other, namespace: kube-system}}")
-	expect("{kube-system [] true}")
-	server.Apply(t, fmt.Sprintf(policy, "b", "b"))
-	expect("{default [CiliumNetworkPolicy default/deny] true}")
+	expect("{kube-system []}")
 	server.Apply(t, "{apiVersion: policy.networking.k8s.io/v1alpha2, kind: ClusterNetworkPolicy, metadata: {name: all}}")
-	expect("{ [ClusterNetworkPolicy all] true}")
+	expect("{ [ClusterNetworkPolicy all]}")
 
 	server.Delete(t, cilium)
-	expect("{default [] true}")
+	expect("{default []}")
 	wait.Until(t, "the watch of the removed CRD has stopped", func() bool { return slices.Contains(w.listUnwatched(), listKinds()[4]) })
 	for _, k := range listKinds() {
 		if rule := ruleOf(string(role), k.Group); !strings.Contains(rule, "["+k.Resource) && !strings.Contains(rule, " "+k.Resource) {
@@ -99,33 +85,20 @@ func ruleOf(role, group string) string {
 	return strings.Split(rest+"\n", "\n")[1]
 }
 
-// The first list counts as a change only if a policy's rules were written recently. A later list counts where it differs.
+// A list replaces the policies of its kind, and reports each namespace that had or has any, with its first names.
 func TestLists(t *testing.T) {
 	t.Parallel()
-	newObject := func(namespace string, generation int64, subresource string) object {
-		return readObject(&metav1.PartialObjectMetadata{
-			Namespace: namespace, Name: "p", Generation: generation, CreationTimestamp: metav1.NewTime(time.Now().Add(-time.Hour)),
-			ManagedFields: []metav1.ManagedFieldsEntry{{Time: new(metav1.Now()), Subresource: subresource}},
-		})
-	}
 	policies, k := table{}, kind{title: "Policy"}
-	expect := func(want string, objects ...object) {
+	expect := func(want string, names ...cache.ObjectName) {
 		t.Helper()
-		var got []string
-		for _, state := range policies.apply(k, kubewatch.Change[object]{Complete: true, Objects: objects}) {
-			got = append(got, fmt.Sprint(state))
-		}
-		if slices.Sort(got); strings.Join(got, " ") != want {
+		if got := fmt.Sprint(policies.apply(k, kubewatch.Change[cache.ObjectName]{Complete: true, Objects: names})); got != want {
 			t.Errorf("got %s, want %s", got, want)
 		}
 	}
-	old, edited := newObject("a", 1, "status"), newObject("b", 1, "")
-	expect("{a [Policy a/p] false} {b [Policy b/p] true}", old, edited)
-	expect("", old, edited)
-	expect("{a [Policy a/p] true} {b [] true}", newObject("a", 2, "status"))
-	var many []object
+	expect("[{a [Policy a/p]} {b [Policy b/p]}]", cache.NewObjectName("a", "p"), cache.NewObjectName("b", "p"))
+	var many []cache.ObjectName
 	for i := range 10 {
-		many = append(many, object{name: cache.NewObjectName("a", fmt.Sprint(i)), revision: revision{generation: 1}})
+		many = append(many, cache.NewObjectName("a", fmt.Sprint(i)))
 	}
-	expect("{a [Policy a/0 Policy a/1 Policy a/2] true}", many...)
+	expect("[{a [Policy a/0 Policy a/1 Policy a/2]} {b []}]", many...)
 }

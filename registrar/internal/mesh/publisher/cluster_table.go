@@ -10,7 +10,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/projection"
@@ -25,6 +24,7 @@ type clusterTable struct {
 	engine      *projection.Engine
 	cache       *cache.Cache
 	log         *slog.Logger
+	node        string
 	trustDomain string
 	assignments *assignments
 	// exports builds the clusters of the ingress, and routes is told which services are called.
@@ -32,8 +32,6 @@ type clusterTable struct {
 	routes  *routetable.Hostnames
 	// pending holds the services for which the engine is ahead of the cache.
 	pending pendingChanges
-	// rechecked holds the clusters that a recent change of a NetworkPolicy affects.
-	rechecked map[string]bool
 	// backends holds the names of the backends that routes use.
 	backends map[string]bool
 
@@ -98,40 +96,6 @@ func (t *clusterTable) renewService(b *batch.Batch, key model.ServiceKey, pc *pe
 			t.setCluster(b, name, g.kind)
 		case (!cached || g.kind == cache.Endpoints) && t.cache.Subscribed(cache.Key{Kind: cache.OnDemandCluster, Name: name}):
 			t.setCluster(b, name, cache.OnDemandCluster) // a refused subset
-		}
-	}
-}
-
-// listPooled describes the cached HTTP clusters of this mesh's services.
-func (t *clusterTable) listPooled() (out []model.PooledCluster) {
-	for name, g := range t.byName {
-		c, ok := t.engine.Cluster(name)
-		if g.tombstone || g.kind == cache.Endpoints || ok && (c.Imported || c.Protocol.Class() != port.ClassHTTP) {
-			continue
-		}
-		pooled := model.PooledCluster{Name: name, Namespace: g.service.Namespace}
-		if !ok { // Envoy still has an alias that the projection has dropped
-			pooled.Pods = []model.PodRef{{}}
-		}
-		for _, ep := range c.Endpoints {
-			pooled.Pods = append(pooled.Pods, model.PodRef{Namespace: pooled.Namespace, Name: ep.Pod, UID: ep.UID})
-		}
-		out = append(out, pooled)
-	}
-	return out
-}
-
-// setRechecked adds the clusters that enter or leave the set to the batch.
-func (t *clusterTable) setRechecked(b *batch.Batch, names map[string]bool) {
-	former := t.rechecked
-	t.rechecked = names
-	for _, name := range slices.Sorted(maps.Keys(t.byName)) {
-		switch g := t.byName[name]; {
-		case names[name] == former[name]:
-		case t.pending[g.service] != nil:
-			t.pending[g.service].clusters = true // they must not overtake the change that waits for the disk
-		default:
-			t.setCluster(b, name, g.kind)
 		}
 	}
 }
@@ -406,7 +370,7 @@ func (t *clusterTable) serviceCluster(c projection.Cluster) resource.ServiceClus
 	out := resource.ServiceCluster{
 		Name: c.Name, SNI: c.SNI, Protocol: c.Protocol, Identities: c.Identities,
 		TrustDomain: cmp.Or(c.TrustDomain, t.trustDomain), Imported: c.Imported, Frames: c.OffersFrames(), Host: c.Host, Backend: c.Backend,
-		Service: c.ID.Service, Port: c.ID.Port, Balancing: c.Balancing, Recheck: t.rechecked[c.Name],
+		Service: c.ID.Service, Port: c.ID.Port, Balancing: c.Balancing, Node: t.node,
 	}
 	if c.ByAddress {
 		// Statistics use the service's name instead of the address.

@@ -24,6 +24,7 @@ type exportTable struct {
 	log                 *slog.Logger
 	assignments         *assignments
 	domain, trustDomain string
+	node                string
 	// addresses and identity belong to the ingress.
 	addresses []netip.AddrPort
 	identity  model.Identity
@@ -64,7 +65,7 @@ type exportedPort struct {
 func newExportTable(cfg Config, a *assignments) *exportTable {
 	return &exportTable{
 		engine: cfg.Engine, cache: cfg.Cache, log: cfg.Log, assignments: a,
-		domain: cfg.Domain, trustDomain: cfg.TrustDomain, addresses: cfg.Ingress, identity: cfg.IngressIdentity,
+		domain: cfg.Domain, trustDomain: cfg.TrustDomain, node: cfg.Kube.Node, addresses: cfg.Ingress, identity: cfg.IngressIdentity,
 		byService: map[model.ServiceKey][]model.Export{}, ports: map[string]exportedPort{}, names: map[model.ServiceKey][]string{},
 		kube: map[model.ServiceKey]kubeexport.Service{}, changed: map[model.ServiceKey]pendingOffer{}, kick: kick.New(),
 	}
@@ -171,7 +172,7 @@ func (t *exportTable) setCluster(b *batch.Batch, name string) {
 	if len(e.cleartext) > 0 {
 		c, err = resource.CleartextCluster(resource.ServiceCluster{
 			Name: e.serverName, SNI: e.serverName, Protocol: e.port.Protocol, TrustDomain: t.trustDomain, Frames: true,
-			Identities: t.engine.Served(e.service).Identities, Service: e.service, Port: e.port.Number,
+			Identities: t.engine.Served(e.service).Identities, Service: e.service, Port: e.port.Number, Node: t.node,
 		})
 	}
 	if err != nil {

@@ -155,7 +155,7 @@ func New(cfg Config) (*Publisher, error) {
 	p.exports = newExportTable(cfg, p.assignments)
 	p.pods = newPodTable(cfg, p.exports)
 	p.clusters = &clusterTable{
-		engine: cfg.Engine, cache: cfg.Cache, log: cfg.Log, trustDomain: cfg.TrustDomain,
+		engine: cfg.Engine, cache: cfg.Cache, log: cfg.Log, node: cfg.Kube.Node, trustDomain: cfg.TrustDomain,
 		assignments: p.assignments, exports: p.exports, routes: p.routes, pending: p.pending,
 		byName: map[string]cachedCluster{}, names: map[model.ServiceKey]map[string]struct{}{},
 	}

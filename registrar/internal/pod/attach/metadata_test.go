@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
 	endpointv1 "github.com/portolan-mesh/portolan/api/endpoint/v1"
@@ -57,11 +56,11 @@ func TestListeningFlagsInFullRecord(t *testing.T) {
 // A record that fills up loses its optional keys in a fixed order, and the balancing keys together.
 func TestOptionalKeysInFullRecord(t *testing.T) {
 	t.Parallel()
-	a := &attachment{announced: true, workload: &model.Workload{Relabeled: time.Unix(1, 0)}}
+	a := &attachment{announced: true}
 	a.pod.Services = model.PodServices{Marked: true, AcceptsAffinity: true}
 	a.pod.Balancing = map[string]string{annotation.KeyLoadBalancing: "least-request", annotation.KeyEjectAfter: "5"}
-	all := []string{model.PortModeKey, annotation.KeyLoadBalancing, annotation.KeyEjectAfter, model.AffinityKey, model.RelabeledKey}
-	for room, want := range [][]string{nil, all[:1], {model.PortModeKey, model.AffinityKey}, all[:3], all[:4], all} {
+	all := []string{model.PortModeKey, annotation.KeyLoadBalancing, annotation.KeyEjectAfter, model.AffinityKey}
+	for room, want := range [][]string{nil, all[:1], {model.PortModeKey, model.AffinityKey}, all[:3], all} {
 		own := map[string]string{}
 		for i := range endpointv1.MaxMetadata - room {
 			own[fmt.Sprint("key-", i)] = "v"

@@ -62,7 +62,7 @@ func (a *attachment) setWorkload(w model.Workload, now time.Time) bool {
 		a.pod.MaxConnections = limit
 	}
 	a.pod.Balancing = annotation.SelectBalancing(w.Annotations)
-	if !maps.Equal(balancing, a.describeBalancing()) || old != nil && old.Relabeled.Unix() != w.Relabeled.Unix() {
+	if !maps.Equal(balancing, a.describeBalancing()) {
 		return true
 	}
 	if old != nil && len(a.pod.Ports) == 0 { // its record has neither health nor exports

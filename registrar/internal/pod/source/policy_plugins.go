@@ -7,8 +7,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
-// SetPluginPolicies stores the policies of a namespace, or the cluster-wide policies, that the mesh does not interpret. A change
-// counts for all pods in their scope, in both directions.
+// SetPluginPolicies stores the policies of a namespace, or the cluster-wide policies, that the mesh does not interpret.
 func (s *Source) SetPluginPolicies(next model.PluginPolicies) {
 	s.applyChange(func() []podKey {
 		p := &s.policies
@@ -16,9 +15,6 @@ func (s *Source) SetPluginPolicies(next model.PluginPolicies) {
 		if p.plugins[next.Namespace] = next.Names; len(next.Names) == 0 {
 			delete(p.plugins, next.Namespace)
 			p.noteEmptied(next.Namespace)
-		}
-		if next.IsChange {
-			p.changes.noteNamespace(next.Namespace)
 		}
 		switch {
 		case slices.Equal(former, next.Names):

@@ -4,96 +4,49 @@ import (
 	"fmt"
 	"net/netip"
 	"testing"
-	"testing/synctest"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/util/workqueue"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
-// newLabeledSource is newChangingSource with the namespaces shop and ops, each of which has the local pod w.
-func newLabeledSource(t *testing.T) changingSource {
+// newLabeledSource returns a Source without watches. It has the namespaces shop and ops, each with the local pod w.
+func newLabeledSource(t *testing.T) *Source {
 	t.Helper()
-	s := newChangingSource(t)
+	s := &Source{
+		queue: workqueue.NewTypedDelayingQueue[podKey](), known: map[podKey]pod{}, changed: make(chan struct{}), policies: newPolicies(),
+		namespaceSettings: map[string]namespaceSettings{}, serviceNamespaces: map[string]bool{}, namespaceKeys: map[string]model.NamespaceKeys{},
+	}
+	t.Cleanup(s.queue.ShutDown)
 	s.policies.listed = true
-	s.namespaceSettings, s.serviceNamespaces, s.namespaceKeys = map[string]namespaceSettings{}, map[string]bool{}, map[string]model.NamespaceKeys{}
 	for _, name := range []string{"shop", "ops"} {
-		s.onNamespace(newNamespace(name, nil))
+		s.onNamespace(&metav1.PartialObjectMetadata{Name: name, Labels: map[string]string{annotation.KeyServices: "true"}})
 		s.labelPod(name, nil)
 	}
 	return s
 }
 
-func newNamespace(name string, labels map[string]string) *metav1.PartialObjectMetadata {
-	o := &metav1.PartialObjectMetadata{Name: name, Labels: labels}
-	metav1.SetMetaDataLabel(&o.ObjectMeta, annotation.KeyServices, "true")
-	_, _ = trimObject(o) // it modifies o, and never fails
-	return o
-}
-
-func (s changingSource) labelPod(namespace string, labels map[string]string) model.Workload {
+func (s *Source) labelPod(namespace string, labels map[string]string) model.Workload {
 	s.onPod(&corev1.Pod{Namespace: namespace, Name: "w", Labels: labels})
 	w, _ := s.Known(namespace, "w", "")
 	return w
 }
 
-// wantChanges checks the recent changes, and lets them expire.
-func (s changingSource) wantChanges(want string) {
-	s.t.Helper()
-	if got := fmt.Sprint(s.ListPolicyChanges()); got != want {
-		s.t.Fatalf("got %s, want %s", got, want)
-	}
-	time.Sleep(model.PolicyChangeTimeout) // fake time
-}
-
 // A policy that the mesh does not interpret concerns all pods of its namespace and no others, unless it is cluster-wide.
 func TestPluginPolicies(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		s := newLabeledSource(t)
-		s.SetPluginPolicies(model.PluginPolicies{Namespace: "ops", Names: []string{"old"}})
-		s.wantChanges("{[] []}")
-		if ops, shop := s.labelPod("ops", nil), s.labelPod("shop", nil); ops.Isolation.Plugin != "old" || shop.Isolation.Plugin != "" || s.HadPolicies("shop") {
-			t.Errorf("ops has %+v, and shop %+v", ops.Isolation, shop.Isolation)
-		}
-		s.SetPluginPolicies(model.PluginPolicies{Namespace: "ops", IsChange: true})
-		s.wantServers("ab", "", 0)
-		s.wantChanges("{[ops] [{ops w }]}")
-		s.SetPluginPolicies(model.PluginPolicies{Names: []string{"global"}, IsChange: true})
-		s.wantServers("ab", "ab", 0)
-		s.wantChanges("{[ops shop] []}")
-		s.wantChanges("{[] []}")
-		if w := s.labelPod("shop", map[string]string{"any": "label"}); w.Isolation.Plugin != "global" || w.Relabeled.IsZero() || !s.HadPolicies("shop") {
-			t.Errorf("got %+v, relabeled at %v", w.Isolation, w.Relabeled)
-		}
-	})
-}
-
-// An added or removed label counts only if a policy selects pods or namespaces by its key.
-func TestRelabeling(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		s := newLabeledSource(t)
-		s.set("{ingress: [{from: [{namespaceSelector: {matchLabels: {team: a}}, podSelector: {matchExpressions: [{key: bad, operator: DoesNotExist}]}}]}]}", false)
-		if w := s.labelPod("ops", map[string]string{"team": "a"}); !w.Relabeled.IsZero() {
-			t.Error("a namespace's key counts on a pod")
-		}
-		s.onNamespaceChanged(newNamespace("ops", nil), newNamespace("ops", map[string]string{"bad": "true"}))
-		s.wantChanges("{[] []}")
-		s.onNamespaceChanged(newNamespace("ops", map[string]string{"team": "a"}), newNamespace("ops", nil))
-		s.wantChanges("{[ops] [{ops w }]}")
-		for _, labels := range []map[string]string{{"bad": "true"}, nil} {
-			at := time.Now()
-			s.labelPod("ops", labels)
-			s.wantChanges("{[ops] [{ops w }]}")
-			if w := s.labelPod("ops", labels); !w.Relabeled.Equal(at) {
-				t.Errorf("%v: relabeled at %v, want %v", labels, w.Relabeled, at)
-			}
-		}
-	})
+	s := newLabeledSource(t)
+	s.SetPluginPolicies(model.PluginPolicies{Namespace: "ops", Names: []string{"old"}})
+	if ops, shop := s.labelPod("ops", nil), s.labelPod("shop", nil); ops.Isolation.Plugin != "old" || shop.Isolation.Plugin != "" || s.HadPolicies("shop") {
+		t.Errorf("ops has %+v, and shop %+v", ops.Isolation, shop.Isolation)
+	}
+	s.SetPluginPolicies(model.PluginPolicies{Names: []string{"global"}})
+	if w := s.labelPod("shop", nil); w.Isolation.Plugin != "global" || !s.HadPolicies("shop") {
+		t.Errorf("got %+v", w.Isolation)
+	}
 }
 
 // An ipBlock is reported if it decides differently about a ClusterIP and its endpoint, and no other rule makes up for that.
@@ -115,7 +68,7 @@ func TestServiceBlocks(t *testing.T) {
 		services + ", {to: [{namespaceSelector: {}}]}":                                         "",
 	} {
 		s, got := newLabeledSource(t), ""
-		s.set("{egress: ["+rules+"]}", false)
+		s.setPolicy("shop", readPolicy(parsePolicies(t, "[{egress: ["+rules+"]}]")[0]))
 		for _, b := range s.FindServiceBlocks(func() []model.ServicePath { return paths }) {
 			got += fmt.Sprint(b.Rule, " ", b.IsExcepted)
 		}

@@ -2,7 +2,6 @@ package source
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
@@ -20,8 +19,6 @@ type policy struct {
 	name            string
 	selector        labels.Selector
 	ingress, egress ruleSet
-	// podKeys and namespaceKeys are the keys of the labels by which it selects pods and namespaces, including its peers.
-	podKeys, namespaceKeys []string
 }
 
 func (p policy) selects(podLabels map[string]string) bool {
@@ -68,7 +65,6 @@ func readPolicy(o *networkingv1.NetworkPolicy) policy {
 		selector = labels.Everything() // it is unknown which pods would break
 	}
 	p := policy{name: o.Name, selector: selector}
-	p.podKeys, p.namespaceKeys = listSelectorKeys(o.Spec)
 	name := func(direction string, i int) string {
 		return fmt.Sprintf("%s rule %d of NetworkPolicy %s", direction, i+1, o.Name)
 	}
@@ -87,31 +83,6 @@ func readPolicy(o *networkingv1.NetworkPolicy) policy {
 		}
 	}
 	return p
-}
-
-func listSelectorKeys(spec networkingv1.NetworkPolicySpec) (pods, namespaces []string) {
-	peers := []networkingv1.NetworkPolicyPeer{{PodSelector: &spec.PodSelector}}
-	for _, r := range spec.Ingress {
-		peers = append(peers, r.From...)
-	}
-	for _, r := range spec.Egress {
-		peers = append(peers, r.To...)
-	}
-	for _, peer := range peers {
-		pods, namespaces = appendKeys(pods, peer.PodSelector), appendKeys(namespaces, peer.NamespaceSelector)
-	}
-	return slices.Compact(slices.Sorted(slices.Values(pods))), slices.Compact(slices.Sorted(slices.Values(namespaces)))
-}
-
-// appendKeys appends the keys of a selector, which may be nil.
-func appendKeys(keys []string, s *metav1.LabelSelector) []string {
-	if s == nil {
-		return keys
-	}
-	for _, e := range s.MatchExpressions {
-		keys = append(keys, e.Key)
-	}
-	return slices.AppendSeq(keys, maps.Keys(s.MatchLabels))
 }
 
 // readRule converts a rule. The exempt ports do not count for listsOthers.

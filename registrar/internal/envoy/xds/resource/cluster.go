@@ -31,9 +31,6 @@ const (
 	// passthrough ingress balances connections, so without a limit one pod would get all of a node's HTTP/2
 	// requests.
 	importedRequests = 1000
-	// maxImportedAge is how long an HTTP connection to another mesh is reused. A TLS passthrough ingress can neither
-	// tell that a connection is idle nor ask its client to close it, so a draining ingress waits for this limit.
-	maxImportedAge = time.Minute
 	// maxSNI is the longest SNI that Envoy accepts.
 	maxSNI = 255
 	// attempts is the number of retries for an undelivered request. hostPicks is the number of times that the
@@ -47,8 +44,8 @@ const (
 // covers the backoff.
 const RetryWindow = attempts*connectTimeout + time.Second
 
-// ServiceCluster holds the parameters of the cluster for one port of a service. They are the same on all nodes
-// and do not depend on a node's pods.
+// ServiceCluster holds the parameters of the cluster for one port of a service. They do not depend on a
+// node's pods.
 type ServiceCluster struct {
 	// Name is the name of the cluster and of its load assignment: the authority, or
 	// VIP:port for a tcp port, or VIP:port after model.HTTPDestination.
@@ -75,8 +72,8 @@ type ServiceCluster struct {
 	Frames bool
 	// Host replaces the authority of requests to an imported service, unless it is empty.
 	Host string
-	// Recheck makes Envoy replace its HTTP connections every few seconds, so that a changed NetworkPolicy applies.
-	Recheck bool
+	// Node is the name of the caller's node. It only varies the maximum age of connections.
+	Node string
 	// Backend is set for a cluster that only routes use.
 	Backend bool
 	// Balancing applies only to an HTTP port, and without its stickiness.
@@ -125,10 +122,11 @@ func Cluster(c ServiceCluster) (*clusterv3.Cluster, error) {
 
 // meshCluster is like Cluster, but takes the name separately and assumes that c is valid.
 func meshCluster(name string, c ServiceCluster) *clusterv3.Cluster {
-	options := buildMeshOptions(c.Protocol, c.Recheck, c.Backend)
+	options := buildMeshOptions(c.Protocol, c.Backend)
 	if c.Imported {
-		options.requests, options.maxAge = importedRequests, maxImportedAge
+		options.requests, options.maxAge = importedRequests, maxProxiedAge
 	}
+	options.maxAge = spreadAge(options.maxAge, c.Node, name)
 	out := buildEDSCluster(name)
 	out.TransportSocket = clientTLS(c)
 	out.PerConnectionBufferLimitBytes = chooseBufferLimit(c.Protocol)
@@ -151,7 +149,9 @@ func meshCluster(name string, c ServiceCluster) *clusterv3.Cluster {
 	if c.Protocol.Class() == port.ClassHTTP {
 		balancer{c.Balancing.WithoutStickiness(), c.Service, c.Port, c.Backend}.apply(out, &options)
 	}
-	out.TypedExtensionProtocolOptions = options.packOptions()
+	if out.TypedExtensionProtocolOptions = options.packOptions(); c.Protocol.Class() == port.ClassTCP {
+		out.TypedExtensionProtocolOptions = packUnusedTimeout()
+	}
 	return splitSockets(out, c.Protocol.Class())
 }
 
@@ -166,11 +166,8 @@ func describePort(service model.ServiceKey, pt port.Port, hop port.Protocol) map
 }
 
 // buildMeshOptions returns the HTTP options for the hop to another Envoy.
-func buildMeshOptions(protocol port.Protocol, recheck, isBackend bool) clientOptions {
+func buildMeshOptions(protocol port.Protocol, isBackend bool) clientOptions {
 	options := clientOptions{protocol: protocol, idleTimeout: clientIdleTimeout, maxAge: maxConnectionAge, retry: retryPolicy()}
-	if recheck {
-		options.maxAge = recheckInterval
-	}
 	if isBackend {
 		options.retry = nil // it would replace the route's policy
 		options.filters = append(options.filters, buildOutcomeFilter())

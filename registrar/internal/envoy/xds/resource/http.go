@@ -45,12 +45,6 @@ const (
 	// appIdleTimeout closes idle connections to the application. It is shorter than the keep-alive of common
 	// servers (2-5 s) for the same reason; a new loopback connection costs about 50 us.
 	appIdleTimeout = time.Second
-	// maxConnectionAge is how long a mesh connection is reused. It keeps a connection from outliving the
-	// certificate that opened it (24 h, rotated at half-life). Requests in progress finish.
-	maxConnectionAge = time.Hour
-	// recheckInterval replaces it after a NetworkPolicy has changed. Draining once would not be enough, because the network
-	// plugin may apply the change later than the registrar.
-	recheckInterval = 5 * time.Second
 	// closeDelay is how long Envoy waits before it closes a connection from another Envoy. Closing
 	// with unread data resets the connection, and the other Envoy would then report an early response,
 	// such as a 413, as a 503. The delay must be short, because only the close tells the other Envoy

@@ -112,5 +112,6 @@ func ExportCluster(serverName string) (*clusterv3.Cluster, error) {
 	c := buildEDSCluster(ExportName(serverName))
 	c.PerConnectionBufferLimitBytes = wrapUint32(tcpBufferLimit)
 	c.TransportSocket = ingressHop.buildSocket()
+	c.TypedExtensionProtocolOptions = packUnusedTimeout()
 	return c, nil
 }

@@ -42,7 +42,7 @@ func (p KubePort) dialPeer(c *clusterv3.Cluster, options *clientOptions) error {
 		return err
 	}
 	c.TransportSocket = clientTLS(peer)
-	options.requests, options.maxAge = importedRequests, min(options.maxAge, maxImportedAge)
+	options.requests, options.maxAge = importedRequests, maxProxiedAge
 	sockets := []*corev3.SocketOption{buildMarkOption(), buildHopOption(p.Class)}
 	if p.Class == port.ClassTCP {
 		sockets = append(sockets, buildPacingOption())

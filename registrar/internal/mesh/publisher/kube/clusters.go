@@ -28,6 +28,7 @@ type clusterTable struct {
 	engine      *services.Engine
 	cache       *cache.Cache
 	log         *slog.Logger
+	node        string
 	trustDomain string
 	lacksIPv6   bool
 	mode        model.PortMode
@@ -38,8 +39,6 @@ type clusterTable struct {
 	heapLimit uint64
 	// redirected are the clusters whose refusal has started or ended since the last takeRedirected.
 	redirected []string
-	// rechecked holds the clusters that a recent change of a NetworkPolicy affects.
-	rechecked map[string]bool
 	// serving is set while requests are answered. It is unset while the engine lacks some of its inputs.
 	serving bool
 	// cached are the keys that were put into the cache.
@@ -88,36 +87,6 @@ func (c *clusterTable) listChangedNames(changed []services.Port) (names []string
 		needed[cache.FindCluster(name)] = true
 	}
 	return slices.DeleteFunc(names, func(name string) bool { return !needed[name] })
-}
-
-// listPooled describes the cached HTTP clusters.
-func (c *clusterTable) listPooled() (out []model.PooledCluster) {
-	for key := range c.cached {
-		if key.Kind != cache.OnDemandCluster || c.budget.IsRefused(key.Name) {
-			continue
-		}
-		p, endpoints, ok := c.lookupPort(key.Name)
-		if !ok || p.Class != port.ClassHTTP {
-			continue
-		}
-		pooled := model.PooledCluster{Name: key.Name, Namespace: p.Service.Namespace}
-		for _, ep := range endpoints {
-			pooled.Pods, pooled.Targets = append(pooled.Pods, ep.Pod), append(pooled.Targets, ep.Target)
-		}
-		if p.Peer != nil { // the callers' egress policies apply
-			pooled.Targets = p.Peer.Ingress
-		}
-		out = append(out, pooled)
-	}
-	return out
-}
-
-// setRechecked renews the clusters that enter or leave the set.
-func (c *clusterTable) setRechecked(names map[string]bool) {
-	former := c.rechecked
-	if c.rechecked = names; c.serving {
-		c.renew(slices.DeleteFunc(c.listCachedNames(), func(name string) bool { return names[name] == former[name] }))
-	}
 }
 
 // renewLater applies a change that only time causes, such as the next step of a slow start. While requests are not answered, it is
@@ -301,7 +270,7 @@ func (c *clusterTable) isNeeded(name string) bool {
 
 // lookupPort returns the parameters of a cluster, and separately its endpoints.
 func (c *clusterTable) lookupPort(name string) (resource.KubePort, []services.EndpointView, bool) {
-	p := resource.KubePort{TrustDomain: c.trustDomain, Mode: c.mode, LacksIPv6: c.lacksIPv6}
+	p := resource.KubePort{Node: c.node, TrustDomain: c.trustDomain, Mode: c.mode, LacksIPv6: c.lacksIPv6}
 	var backends services.Backends
 	class, at, ok := resource.ParseKubeCluster(name)
 	if ok {
@@ -312,7 +281,6 @@ func (c *clusterTable) lookupPort(name string) (resource.KubePort, []services.En
 		backends, ok = c.engine.BackendsOf(b.Service, b.Port, b.IPv6)
 	}
 	p.At, p.Service, p.Protocol, p.Identities = backends.At, backends.Service, backends.Protocol, backends.Identities
-	p.Recheck = c.rechecked[name]
 	p.Balancing = backends.Balancing
 	if a := backends.Affinity; a != nil {
 		p.Affinity = &resource.KubeAffinity{Replicas: a.Replicas, Plaintext: a.IsPlaintext()}

@@ -12,8 +12,10 @@ import (
 const (
 	// labelWindow is the "few seconds" of docs/reference/services.md.
 	labelWindow = 5 * time.Second
-	// policyWindow and revocationWindow are the limits in docs/reference/network-policies.md and access-rules.md.
-	policyWindow     = 10 * time.Second
+	// policyWindow is how long the network may take to apply a policy.
+	policyWindow = 10 * time.Second
+	// denyWindow and revocationWindow are the limits in docs/reference/network-policies.md and access-rules.md.
+	denyWindow       = 30 * time.Second
 	revocationWindow = 20 * time.Second
 	// settingWindow is for changes that the manual calls immediate. They pass through the API server.
 	settingWindow = 2 * time.Second
@@ -178,7 +180,9 @@ func (h *History) findDeadline(kind Kind, v *version) time.Time {
 	case Label:
 		window = labelWindow
 	case Policy:
-		window = policyWindow
+		if window = policyWindow; v.value == OnlyWeb {
+			window += denyWindow // pooled connections outlive the previous policy
+		}
 	default:
 	}
 	deadline := v.end.Add(window)

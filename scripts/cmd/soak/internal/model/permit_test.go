@@ -121,8 +121,8 @@ func TestJudgeCall(t *testing.T) {
 		{"session that outlives its rule", setAt(Rule, API, OnlyWeb, 101), holdSession(Served), unexpected},
 		{"session that an admitting rule breaks", setAt(Rule, API, OnlyMesh, 101), holdSession(Broken), unexpected},
 
-		{"new policy", setAt(Policy, API, OnlyWeb, 91), nil, permitted},
-		{"ignored policy", setAt(Policy, API, OnlyWeb, 89), nil, unexpected},
+		{"new policy", setAt(Policy, API, OnlyWeb, 61), nil, permitted},
+		{"ignored policy", setAt(Policy, API, OnlyWeb, 59), nil, unexpected},
 		{"timeout at a policy", setAt(Policy, API, OnlyWeb, 0), fail(TimedOut), unexpected},
 		{"limit of another caller", setAt(Limit, API, Generous, 0), fail(Limited), unexpected},
 		{"limit that admits nothing", setAt(Limit, API, SlowGuest, 0), fail(Limited), "has not admitted"},

@@ -17,7 +17,7 @@ Cluster/payments.aether.internal:
       '@type': type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
       common_http_protocol_options:
         idle_timeout: 20s
-        max_connection_duration: 3600s
+        max_connection_duration: 23.743s
         max_headers_count: 1000
         max_response_headers_kb: 256
       use_downstream_protocol_config:
@@ -93,7 +93,7 @@ Cluster/payments.aether.internal:9090:
       '@type': type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
       common_http_protocol_options:
         idle_timeout: 20s
-        max_connection_duration: 3600s
+        max_connection_duration: 24.730s
         max_headers_count: 1000
         max_response_headers_kb: 256
       explicit_http_config:
@@ -207,6 +207,10 @@ Cluster/198.18.0.10:5432:
       max_pending_requests: 4294967295
       max_requests: 4294967295
       max_retries: 1024
+  typed_extension_protocol_options:
+    envoy.extensions.upstreams.tcp.v3.TcpProtocolOptions:
+      '@type': type.googleapis.com/envoy.extensions.upstreams.tcp.v3.TcpProtocolOptions
+      idle_timeout: 5s
   outlier_detection:
     interval: 5s
     base_ejection_time: 5s
@@ -265,7 +269,7 @@ Cluster/http://198.18.0.10:8080:
       '@type': type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
       common_http_protocol_options:
         idle_timeout: 20s
-        max_connection_duration: 3600s
+        max_connection_duration: 24.880s
         max_headers_count: 1000
         max_response_headers_kb: 256
       use_downstream_protocol_config:

@@ -19,7 +19,7 @@ Cluster/payments.shop.mesh-a.example:
       '@type': type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
       common_http_protocol_options:
         idle_timeout: 20s
-        max_connection_duration: 60s
+        max_connection_duration: 19.640s
         max_headers_count: 1000
         max_response_headers_kb: 256
         max_requests_per_connection: 1000
@@ -145,6 +145,10 @@ Cluster/198.18.0.20:5432:
       max_pending_requests: 4294967295
       max_requests: 4294967295
       max_retries: 1024
+  typed_extension_protocol_options:
+    envoy.extensions.upstreams.tcp.v3.TcpProtocolOptions:
+      '@type': type.googleapis.com/envoy.extensions.upstreams.tcp.v3.TcpProtocolOptions
+      idle_timeout: 5s
   outlier_detection:
     interval: 5s
     base_ejection_time: 5s
@@ -210,7 +214,7 @@ Cluster/ratings.mesh-a.example:
       '@type': type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
       common_http_protocol_options:
         idle_timeout: 20s
-        max_connection_duration: 60s
+        max_connection_duration: 20.769s
         max_headers_count: 1000
         max_response_headers_kb: 256
         max_requests_per_connection: 1000
@@ -293,7 +297,7 @@ Cluster/docs.mesh-a.example:
       '@type': type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
       common_http_protocol_options:
         idle_timeout: 20s
-        max_connection_duration: 60s
+        max_connection_duration: 18.792s
         max_headers_count: 1000
         max_response_headers_kb: 256
         max_requests_per_connection: 1000

@@ -17,7 +17,7 @@ Cluster/export|http.8080.payments.default:
       '@type': type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
       common_http_protocol_options:
         idle_timeout: 20s
-        max_connection_duration: 3600s
+        max_connection_duration: 26.418s
         max_headers_count: 1000
         max_response_headers_kb: 256
       use_downstream_protocol_config:
@@ -131,6 +131,10 @@ Cluster/export|5432.payments.default:
       max_pending_requests: 4294967295
       max_requests: 4294967295
       max_retries: 1024
+  typed_extension_protocol_options:
+    envoy.extensions.upstreams.tcp.v3.TcpProtocolOptions:
+      '@type': type.googleapis.com/envoy.extensions.upstreams.tcp.v3.TcpProtocolOptions
+      idle_timeout: 5s
   outlier_detection:
     interval: 5s
     base_ejection_time: 5s

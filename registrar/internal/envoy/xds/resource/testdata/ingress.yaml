@@ -43,6 +43,10 @@ Cluster/export|8080.payments.default.mesh-b.aether.internal:
       max_pending_requests: 4294967295
       max_requests: 4294967295
       max_retries: 1024
+  typed_extension_protocol_options:
+    envoy.extensions.upstreams.tcp.v3.TcpProtocolOptions:
+      '@type': type.googleapis.com/envoy.extensions.upstreams.tcp.v3.TcpProtocolOptions
+      idle_timeout: 5s
   outlier_detection:
     interval: 5s
     base_ejection_time: 5s
@@ -79,6 +83,10 @@ Cluster/export|5432.payments.default.mesh-c.aether.internal:
       max_pending_requests: 4294967295
       max_requests: 4294967295
       max_retries: 1024
+  typed_extension_protocol_options:
+    envoy.extensions.upstreams.tcp.v3.TcpProtocolOptions:
+      '@type': type.googleapis.com/envoy.extensions.upstreams.tcp.v3.TcpProtocolOptions
+      idle_timeout: 5s
   outlier_detection:
     interval: 5s
     base_ejection_time: 5s

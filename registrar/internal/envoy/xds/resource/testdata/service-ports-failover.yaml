@@ -28,7 +28,7 @@ Cluster/service|http|10.96.0.10:80:
         load_balancing_weight: 1
   typed_extension_protocol_options:
     envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
-      common_http_protocol_options: {idle_timeout: 20s, max_connection_duration: 60s, max_requests_per_connection: 1000}
+      common_http_protocol_options: {idle_timeout: 20s, max_connection_duration: 19.320s, max_requests_per_connection: 1000}
       use_downstream_protocol_config:
         http_protocol_options: {$ref: parts/http-options/cluster/http_protocol_options, allow_chunked_length: null}
         http2_protocol_options: {$ref: parts/http-options/cluster/http2_protocol_options, max_concurrent_streams: null}

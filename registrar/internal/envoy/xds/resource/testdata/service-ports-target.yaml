@@ -1,6 +1,8 @@
 Cluster/service|http|10.96.0.10:80:
   $ref: service-ports/Cluster/service|http|10.96.0.10:80
   eds_cluster_config: {service_name: 'service|http|10.96.0.10:80|variant2'}
+  typed_extension_protocol_options:
+    envoy.extensions.upstreams.http.v3.HttpProtocolOptions: {common_http_protocol_options: {max_connection_duration: 19.320s}}
   transport_socket:
     name: envoy.transport_sockets.internal_upstream
     typed_config:

@@ -26,7 +26,7 @@ Cluster/service|http|10.96.0.10:80:
       '@type': type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
       common_http_protocol_options:
         idle_timeout: 1s
-        max_connection_duration: 3600s
+        max_connection_duration: 23.711s
         max_headers_count: 1000
         max_response_headers_kb: 256
       use_downstream_protocol_config:
