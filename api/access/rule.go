@@ -16,6 +16,8 @@ type Origin struct {
 	Key string `json:"key,omitempty"`
 	// OnNamespace is set if the annotation is on the pod's Namespace rather than on the pod.
 	OnNamespace bool `json:"onNamespace,omitempty"`
+	// Narrows is set if the annotation only removes callers from an entry that another annotation has for the port.
+	Narrows bool `json:"narrows,omitempty"`
 }
 
 // String describes the origin, as in "inbound.aether.io/allow on the pod".

@@ -96,6 +96,7 @@ func (s AccessSource) limitAlias(selected []string, rules []access.Rule, strict 
 		both := e.Intersect(ownEntry)
 		if !both.HasSameCallers(e) && both.HasSameCallers(ownEntry) {
 			both.Origin = ownEntry.Origin
+			both.Origin.Narrows = e.Origin.Key != ""
 		}
 		if both.Port = listed.Port; both.Origin.Key != "" {
 			limited = append(limited, both)

@@ -59,6 +59,7 @@ func compareFailover(tb testing.TB, r *rig) []measure.Figure {
 	remote, first, second := addNamedServer(tb, pair.A, "remote"), addNamedServer(tb, pair.B, "first"), addNamedServer(tb, pair.B, "second")
 	client := pair.B.AddPod(tb, "client", node.PodSpec{Name: "client"})
 	createHTTPService(tb, pair.A, "web").ListEndpoints(tb, remote.Endpoint)
+	pair.A.AnnotateNamespace(tb, clusterpair.Namespace, map[string]string{annotation.KeyAllow: "*=anyone"})
 	pair.A.Export(tb, federationv1alpha1.Export{Service: "web." + clusterpair.Namespace + ".svc"})
 	proxy := findEnvoy(tb, pair.B.Mesh.Netns())
 	newPath := func(s *controlplane.Service) *requestPath {

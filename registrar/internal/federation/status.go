@@ -5,7 +5,6 @@ import (
 
 	hamlettypes "github.com/portolan-mesh/portolan/api/hamlet/types/v1alpha2"
 	"github.com/portolan-mesh/portolan/api/port"
-	"github.com/portolan-mesh/portolan/registrar/internal/federation/owner"
 	"github.com/portolan-mesh/portolan/registrar/internal/federation/session"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
@@ -34,8 +33,6 @@ type PeerStatus struct {
 	Problems []Problem
 	// Ports are the offered ports of each service in Offers, in ascending order.
 	Ports map[string][]uint16
-	// KubeExports are the configured exports of Kubernetes Services, whether or not they are offered.
-	KubeExports []model.Export
 	// Imports are the services that the peer has sent.
 	Imports []Import
 }
@@ -72,7 +69,6 @@ func (f *Federation) Status() Status {
 				one.Session = &sessions[i]
 			}
 		}
-		one.KubeExports = slices.DeleteFunc(owner.Exports(f.exports.ownerMesh(config), p), func(e model.Export) bool { return !e.Service.Kube })
 		var services []*hamlettypes.FederatedService
 		services, one.Problems = f.exports.listOffers(p.Name)
 		for _, s := range services {

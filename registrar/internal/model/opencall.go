@@ -13,6 +13,8 @@ type OpenCall struct {
 	Port uint16
 	// CallerID is the SPIFFE ID in the caller's certificate.
 	CallerID string
+	// ByHostname is set for a call to a mesh hostname, and not to a Kubernetes Service or a pod IP.
+	ByHostname bool
 	// Method, Path and OverridesMethod describe a request, as in access.Call. They are empty for raw TCP, and so is a very long Path.
 	Method, Path    string
 	OverridesMethod bool

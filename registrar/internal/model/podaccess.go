@@ -32,11 +32,8 @@ type PodAccess struct {
 // RefusesHostnames reports whether the pod refuses all calls to its mesh hostnames. They come from nodes, so they could
 // bypass its NetworkPolicies, and it has no rule that decides them instead.
 func (a PodAccess) RefusesHostnames(mode PortMode) bool {
-	return a.RefusesPeers() && mode == PortModeTarget
+	return a.Isolated && len(a.Rule) == 0 && mode == PortModeTarget
 }
-
-// RefusesPeers is like RefusesHostnames, for the calls of other meshes to the pod's exported Services, in every mode.
-func (a PodAccess) RefusesPeers() bool { return a.Isolated && len(a.Rule) == 0 }
 
 // ListHTTPPorts returns the ports on which the pod takes every connection to a Service or to its address for HTTP. These are
 // the ports that its annotation lists as HTTP, the ports with request entries that it does not list as tcp, and the ports

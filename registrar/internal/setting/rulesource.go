@@ -57,13 +57,38 @@ func (s *RuleSource) FormatAdmission(a Admission) string {
 		return ""
 	}
 	isUniform := !slices.ContainsFunc(a.Entries, func(e access.Entry) bool { return !e.HasSameCallers(current) })
-	k := s.chooseKey(current.Origin, isUniform, a.IsDryRun)
+	return s.formatEdit(s.chooseKey(current.Origin, isUniform, a.IsDryRun), access.Rule{wanted}, before, a.IsDryRun)
+}
+
+// FormatOpening returns the command that gives an entry to each of these ports, which have none. The entries admit peers,
+// and the same local callers as before. It returns "" if s is nil, or if there is no such command.
+func (s *RuleSource) FormatOpening(ports []uint16) string {
+	if s == nil || len(s.Names) == 0 {
+		return ""
+	}
+	before, err := s.resolveRule(false)
+	if err != nil {
+		return ""
+	}
+	var wanted access.Rule
+	for _, number := range ports {
+		wanted = append(wanted, access.Entry{Port: number, Callers: before.Find(number).Callers})
+	}
+	// The Namespace's key needs no rollout, but would hide later changes of a rule that the pods have themselves.
+	hasOwnRule := s.PodKeys[annotation.KeyAllow] != ""
+	preferred := s.chooseKey(access.Origin{OnNamespace: !hasOwnRule}, true, false)
+	other := s.chooseKey(access.Origin{OnNamespace: hasOwnRule}, true, false)
+	return cmp.Or(s.formatEdit(preferred, wanted, before, false), s.formatEdit(other, wanted, before, false))
+}
+
+// formatEdit returns the command that adds entries to a key, or "" if that would not change exactly these entries of the rule.
+func (s *RuleSource) formatEdit(k Key, wanted, before access.Rule, isDryRun bool) string {
 	written, _ := access.Parse(k.Value, access.Origin{}) // the key may not exist yet
-	k.Value = access.Merge(access.Rule{wanted}, written).String()
+	k.Value = access.Merge(wanted, written).String()
 
 	// The pod may not declare the port, or its own keys may limit the key of an alias.
-	after, err := s.withKey(k).resolveRule(a.IsDryRun)
-	if err != nil || after.String() != access.Merge(access.Rule{wanted}, before).String() {
+	after, err := s.withKey(k).resolveRule(isDryRun)
+	if err != nil || after.String() != access.Merge(wanted, before).String() {
 		return ""
 	}
 	return k.formatCommand(k.Value)

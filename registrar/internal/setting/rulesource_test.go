@@ -38,3 +38,30 @@ func TestFormatAdmission(t *testing.T) {
 		}
 	}
 }
+
+// One command gives all ports an entry, and admits no further local caller.
+func TestFormatOpening(t *testing.T) {
+	t.Parallel()
+	type keys = map[string]string
+	const web, alias, annotate = annotation.KeyAllowPrefix + "web", annotation.KeyAllowPrefix + "app", "kubectl annotate --overwrite namespace shop "
+	for name, tt := range map[string]struct {
+		pod, namespace keys
+		want           string
+	}{
+		"no rule":         {nil, nil, annotate + "'" + web + "=80=anyone; 81=anyone'"},
+		"strict":          {nil, keys{annotation.KeyStrict: "true"}, annotate + "'" + web + "=80=mesh; 81=mesh'"},
+		"other ports":     {nil, keys{web: "90=none", annotation.KeyAllow: "91=none"}, annotate + "'" + web + "=80=anyone; 81=anyone; 90=none'"},
+		"alias":           {nil, keys{alias: "90=none"}, annotate + "'" + alias + "=80=anyone; 81=anyone; 90=none'"},
+		"the pod's rule":  {keys{annotation.KeyAllow: "90=none"}, nil, "kubectl -n shop annotate --overwrite pod web-1 'inbound.aether.io/allow=80=anyone; 81=anyone; 90=none'"},
+		"undeclared port": {keys{annotation.KeyAllow: "90=none", annotation.KeyStrict: "true"}, nil, annotate + "'" + web + "=80=mesh; 81=mesh'"},
+		"invalid":         {nil, keys{web: "90=nobody"}, ""},
+	} {
+		w := setting.Workload{
+			Pod: tt.pod, Namespace: tt.namespace, Names: []string{"web"}, Aliases: []string{"app"}, Ports: []uint16{80, 90},
+			Object: model.ObjectRef{Kind: "Pod", Namespace: "shop", Name: "web-1"},
+		}
+		if got := w.SelectRuleSource().FormatOpening([]uint16{80, 81}); got != tt.want {
+			t.Errorf("%s: got %q, want %q", name, got, tt.want)
+		}
+	}
+}

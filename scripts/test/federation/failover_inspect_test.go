@@ -77,14 +77,12 @@ func (w diagnosedWorld) checkInvalid(t *testing.T) {
 }
 
 func (w diagnosedWorld) checkRule(t *testing.T) {
-	awaitReport(t, w.A, "check", true, "every identity of mesh-b can call the pods of shop/payments", "which have no access rule")
 	w.A.Apply(t, `{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: lock, namespace: shop}, spec: {podSelector: {}, policyTypes: [Ingress]}}`)
-	awaitReport(t, w.A, "check", true, "refuse the calls of mesh-b", "NetworkPolicy lock", "allow TCP port 15008 from the nodes")
 	pod := &node.Pod{Spec: w.a.pod.Endpoint.Spec}
 	w.A.AnnotatePod(t, pod, map[string]string{annotation.KeyAllow: "*=ns/shop/sa/web"})
 	awaitReport(t, w.A, "check", true, "admits no identity of mesh-b to port 8080", "add "+webIdentity)
 	w.A.AnnotatePod(t, pod, map[string]string{annotation.KeyAllow: "*=" + webIdentity})
-	awaitReport(t, w.A, "check --verbose", true, "exports ok")
+	awaitReport(t, w.A, "check --verbose", true, "exports ok", "NetworkPolicy lock must allow TCP port 15008 from the nodes")
 }
 
 // checkEgress lets an nftables rule on the node do the network plugin's work.

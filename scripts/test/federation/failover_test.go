@@ -40,6 +40,8 @@ func TestFailover(t *testing.T) {
 	t.Run("resets", w.checkStreamResets)
 	t.Run("no pod on either side", w.checkNoLoop)
 	t.Run("access rule", w.checkAccessRule)
+	t.Run("no entry", w.checkMissingEntry)
+	t.Run("hostname under an ingress policy", w.checkIsolatedHostname)
 	t.Run("port that is not exported", w.checkUnexportedPort)
 	t.Run("weighted route", w.checkWeightedRoute)
 	t.Run("retry", w.checkRetry)

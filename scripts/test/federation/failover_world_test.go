@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"regexp"
@@ -50,14 +51,21 @@ type deployment struct {
 }
 
 // addBackend adds a pod with one container for each target port of a deployment. Its ServiceAccount is the first word of its name.
+// Its rule admits anyone, unless annotations has another rule, or "" for no rule.
 func addBackend(t *testing.T, c *clusterpair.Cluster, name string, annotations map[string]string) *clusterpair.Pod {
 	t.Helper()
+	all := admitAnyone()
+	maps.Copy(all, annotations)
+	maps.DeleteFunc(all, func(_, value string) bool { return value == "" })
 	account, _, _ := strings.Cut(name, "-")
 	return c.AddPod(t, account, node.PodSpec{
-		Name: name, Annotations: annotations,
+		Name: name, Annotations: all,
 		Servers: []node.Server{{Container: "http", Listen: []string{"http:8080"}}, {Container: "db", Listen: []string{"tcp:5432"}}},
 	})
 }
+
+// admitAnyone returns the annotation with which an exported Service's pod accepts every caller.
+func admitAnyone() map[string]string { return map[string]string{annotation.KeyAllow: "*=anyone"} }
 
 func listDeploymentPorts() []corev1.ServicePort {
 	return []corev1.ServicePort{controlplane.Port("http", 80, 8080), controlplane.Port("db", 5432, 5432)}

@@ -26,7 +26,6 @@ func TestServiceExport(t *testing.T) {
 	t.Run("rollout", w.checkOwnerRollout)
 	t.Run("mesh hostname of the same name", w.checkNamesake)
 	t.Run("different protocols", w.checkProtocols)
-	t.Run("ingress policy", w.checkIngressPolicy)
 	t.Run("strict pod and restart", w.checkStrictRestart)
 }
 
@@ -154,28 +153,10 @@ func (w failoverWorld) checkProtocols(t *testing.T) {
 	}
 }
 
-// checkIngressPolicy checks that a pod with an ingress policy refuses the peer, whose calls come from a node, until it has an
-// access rule.
-func (w failoverWorld) checkIngressPolicy(t *testing.T) {
-	a := deploy(t, w.A, "isolated", nil)
-	pod := &node.Pod{Spec: a.pod.Endpoint.Spec}
-	w.A.PatchPod(t, pod, `{"metadata": {"labels": {"app": "isolated"}}}`)
-	w.A.Export(t, federationv1alpha1.Export{Service: "isolated.shop.svc"})
-	b := createImport(t, w.B, "isolated", "mesh-a")
-	awaitHTTP(t, w.web, b.Address(80), "200 isolated-a:8080")
-	w.A.Apply(t, `{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: deny, namespace: shop},
-spec: {podSelector: {matchLabels: {app: isolated}}, policyTypes: [Ingress]}}`)
-	awaitHTTP(t, w.web, b.Address(80), "403 not allowed")
-	awaitTCP(t, w.web, b.Address(5432), "")
-	w.A.AnnotatePod(t, pod, map[string]string{annotation.KeyAllow: "*=" + webIdentity})
-	awaitHTTP(t, w.web, b.Address(80), "200 isolated-a:8080")
-	awaitTCP(t, w.web, b.Address(5432), "isolated-a")
-}
-
 // checkStrictRestart checks that a pod that refuses plaintext accepts the peer once it is exported, and that its connections
 // survive a restart of the owner's registrar, with and without the API server.
 func (w failoverWorld) checkStrictRestart(t *testing.T) {
-	deploy(t, w.A, "strict", map[string]string{annotation.KeyStrict: "true"})
+	deploy(t, w.A, "strict", map[string]string{annotation.KeyAllow: "*=mesh"})
 	w.A.Export(t, federationv1alpha1.Export{Service: "strict.shop.svc"})
 	b := createImport(t, w.B, "strict", "mesh-a")
 	awaitHTTP(t, w.web, b.Address(80), "200 strict-a:8080")

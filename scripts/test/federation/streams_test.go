@@ -148,7 +148,7 @@ func connectUpgraded(t *testing.T, from *meshes.Pod, address string, upgraded <-
 
 // checkStreamResets checks that a port that has failed over passes resets on.
 func (w failoverWorld) checkStreamResets(t *testing.T) {
-	pod := w.A.AddPod(t, "streams", node.PodSpec{Name: "streams-a"})
+	pod := w.A.AddPod(t, "streams", node.PodSpec{Name: "streams-a", Annotations: admitAnyone()})
 	server := streamtest.Listen(t, pod.Netns(), 5432)
 	w.A.CreateService(t, clusterpair.Namespace, "streams", corev1.ServiceSpec{Ports: listDeploymentPorts()}).ListEndpoints(t, pod.Endpoint)
 	w.A.Export(t, federationv1alpha1.Export{Service: "streams.shop.svc"})

@@ -13,6 +13,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/portpair"
 )
 
@@ -60,6 +61,7 @@ func (s Service) print(w io.Writer, trustDomain string, now time.Time) {
 			continue
 		}
 		printEntries(w, "port "+portpair.Format(append([]portpair.Pair{{Target: p.Number}}, p.Pairs...)...), except, p.Entries, p.DryRun)
+		s.printRefusedExports(w, p.Number)
 		for _, l := range p.RateLimits {
 			fmt.Fprintf(w, "    rate limit: %s (%s)\n", l, l.Origin)
 		}
@@ -69,6 +71,18 @@ func (s Service) print(w io.Writer, trustDomain string, now time.Time) {
 	printEntries(w, "other ports", "", entries, dryRun)
 	for _, u := range s.Unlisted {
 		fmt.Fprintf(w, "  port not recorded: %s, %d refused\n", text.SanitizeLine(u.Caller.Format(trustDomain)), u.Refused)
+	}
+}
+
+// printRefusedExports names the peers that lack an entry for a port. A peer that has not failed over yet is not among the callers.
+func (s Service) printRefusedExports(w io.Writer, port uint16) {
+	for _, e := range s.listExports(port, func(e model.PodExport, r Rules) bool { return e.LacksEntry(r.Rule) }) {
+		printNotes(w, "    note: ", []string{e.DescribeRefusal()})
+	}
+	for _, e := range s.listExports(port, func(e model.PodExport, r Rules) bool {
+		return len(r.DryRun) > 0 && e.LacksEntry(r.DryRun) && !e.LacksEntry(r.Rule)
+	}) {
+		printNotes(w, "    note: in the dry run, ", []string{e.DescribeRefusal()})
 	}
 }
 

@@ -105,6 +105,7 @@ func (d *draft) addCommand(kubectlFlags []string) {
 	}
 	for _, p := range d.ports {
 		p.compareWithEnforced(d.rule.Find(p.Number))
+		d.warnOfIdlePeers(p.Number)
 		if !p.Undeclared && hasCallers(p.Entries) && !hasCallers(access.Rule{d.rule.Find(p.Number)}) {
 			d.ClosedPorts = append(d.ClosedPorts, p.Number)
 		}
@@ -114,6 +115,15 @@ func (d *draft) addCommand(kubectlFlags []string) {
 		return setting.JoinForShell(slices.Concat([]string{"kubectl"}, kubectlFlags, []string{"annotate", "namespace", d.Namespace, "--overwrite", key + "=" + d.Value}))
 	}
 	d.Command, d.DryRunCommand = formatCommand(d.Key), formatCommand(annotation.KeyDryRunPrefix+d.Service)
+}
+
+// warnOfIdlePeers names the peers that the rule locks out of an exported port. A peer that only fails over makes no calls
+// until its own pods fail.
+func (d *draft) warnOfIdlePeers(port uint16) {
+	for _, e := range d.service.listExports(port, func(e model.PodExport, _ Rules) bool { return !e.IsAdmittedBy(d.rule.Find(port)) }) {
+		d.Warnings = append(d.Warnings, fmt.Sprintf("port %d is exported to %s as %s, and this admits none of that mesh's identities; "+
+			"add the callers that may call it or fail over to it, as in spiffe://%s/ns/NAMESPACE/sa/ACCOUNT", port, e.Peer, e.Service, e.TrustDomain))
+	}
 }
 
 func (p *Proposal) addProblem(format string, args ...any) {

@@ -8,6 +8,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/routeaccess"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/portpair"
 )
 
@@ -91,11 +92,45 @@ type Unlisted struct {
 type Rules struct {
 	Rule   access.Rule `json:"rule,omitempty"`
 	DryRun access.Rule `json:"dryRun,omitempty"`
+	// Exports are the pod's ports that peers can reach.
+	Exports []model.PodExport `json:"exports,omitempty"`
 }
 
-// Equal reports whether both the rules and the dry runs are equal.
+// Equal reports whether the rules, the dry runs and the exports are equal.
 func (r Rules) Equal(other Rules) bool {
-	return r.Rule.Equal(other.Rule) && r.DryRun.Equal(other.DryRun)
+	return r.Rule.Equal(other.Rule) && r.DryRun.Equal(other.DryRun) && slices.Equal(r.Exports, other.Exports)
+}
+
+// lacksEntry reports whether the call is from a peer, and all its ways to the port need an entry that the rule lacks. The
+// counters do not say which of several exports a peer has called.
+func (r Rules) lacksEntry(rule access.Rule, call access.Call) bool {
+	isExported := false
+	for _, e := range r.Exports {
+		if e.Port == call.Port && e.HasCaller(call.Caller.ID) {
+			if !e.LacksEntry(rule) {
+				return false
+			}
+			isExported = true
+		}
+	}
+	return isExported
+}
+
+// refuses reports whether the pod refuses the call under a rule, which is r.Rule or r.DryRun.
+func (r Rules) refuses(rule access.Rule, call access.Call) bool {
+	return rule.Decide(call).Result == access.Refused || r.lacksEntry(rule, call)
+}
+
+// listExports returns the pods' distinct exports of a port that keep selects.
+func (s Service) listExports(port uint16, keep func(model.PodExport, Rules) bool) (out []model.PodExport) {
+	for _, r := range s.Rules {
+		for _, e := range r.Exports {
+			if e.Port == port && keep(e, r) && !slices.Contains(out, e) {
+				out = append(out, e)
+			}
+		}
+	}
+	return out
 }
 
 // Port lists the callers of one port of a service's pods.
@@ -152,6 +187,8 @@ type Seen struct {
 	// Trials are the results of the port's dry run for the caller's requests, if the dry run has request entries.
 	Trials  []Trial `json:"trials,omitempty"`
 	Verdict Verdict `json:"verdict"`
+	// LacksEntry is set if the caller is refused because it belongs to a peer, and a pod's rule has no entry for the port.
+	LacksEntry bool `json:"lacksEntry,omitempty"`
 	// AdmittedBy names the entries that admit the caller if the rule admits only some of its requests, as in "8080 /admin".
 	AdmittedBy []string `json:"admittedBy,omitempty"`
 }
@@ -176,9 +213,9 @@ func DecideVerdict(rules []Rules, call access.Call) Verdict {
 	switch {
 	case len(rules) == 0:
 		return Unknown
-	case slices.ContainsFunc(rules, func(r Rules) bool { return r.Rule.Decide(call).Result == access.Refused }):
+	case slices.ContainsFunc(rules, func(r Rules) bool { return r.refuses(r.Rule, call) }):
 		return Refused
-	case slices.ContainsFunc(rules, func(r Rules) bool { return r.DryRun.Decide(call).Result == access.Refused }):
+	case slices.ContainsFunc(rules, func(r Rules) bool { return len(r.DryRun) > 0 && r.refuses(r.DryRun, call) }):
 		return WouldBeRefused
 	case slices.ContainsFunc(rules, func(r Rules) bool { return r.Rule.Decide(call).Result == access.DependsOnRequest }):
 		return DependsOnRequest

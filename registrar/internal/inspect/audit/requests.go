@@ -58,6 +58,7 @@ func (p Port) judgeCaller(s *Seen, rules []Rules, trustDomain string) {
 	call := access.Call{Port: p.Number, Caller: s.Caller, TrustDomain: trustDomain, IsRawTCP: p.IsTCP}
 	s.Verdict = DecideVerdict(rules, call)
 	if s.Verdict == Refused {
+		s.LacksEntry = slices.ContainsFunc(rules, func(r Rules) bool { return r.lacksEntry(r.Rule, call) })
 		return
 	}
 	if s.CountTrialRefusals() > 0 {

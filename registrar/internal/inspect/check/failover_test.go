@@ -105,42 +105,39 @@ func TestIngressTests(t *testing.T) {
 	wantOutput(t, f, "^failover", "failover ok", peerRules, "failover note: shop/web-1 has made no recent call", "failover note: NetworkPolicy internal restricts the egress of shop/web-1")
 }
 
-// The exporting mesh warns unless the pods have a rule whose entry for the target port admits some identity of the peer.
-func TestExportedPorts(t *testing.T) {
+// The exporting mesh fails unless the rule has an entry for the target port, and warns unless that admits some identity of the peer.
+func TestExportedPods(t *testing.T) {
 	t.Parallel()
-	const refused = "exports warning: payments.shop.svc: the access rule of shop/payments admits no identity of mesh-b to port 8080: "
-	const open = "exports warning: payments.shop.svc: every identity of mesh-b can call the pods of shop/payments, which have no access rule"
+	const omitted = "exports warning: payments.shop.svc: the access rule of shop/payments admits no identity of mesh-b to port 8080: "
+	const missing = "exports FAILED: payments.shop.svc: the pods of shop/payments refuse the calls of mesh-b, because their access rule has no entry for port 8080"
 	for _, tt := range []struct {
 		rule, policy string
 		want         []string
 	}{
-		{"", "", []string{open}},
-		{"strict", "", []string{open}},
-		{"strict", "lock", []string{open, "exports note: payments.shop.svc: NetworkPolicy lock must allow"}},
+		{"", "", []string{missing}},
+		{"strict", "", []string{missing}},
+		{"80=none", "", []string{missing}},
 		{"*=anyone", "", []string{"exports ok"}},
-		{"80=none", "", []string{"exports ok"}},
 		{"8080=mesh", "", []string{"exports ok"}},
-		{"8080=spiffe://b.example/ns/shop/*", "", []string{"exports ok"}},
+		{"8080=spiffe://b.example/*", "", []string{"exports ok"}},
 		{"8080=none; 8080 GET /x=spiffe://b.example/ns/shop/sa/web", "", []string{"exports ok"}},
-		{"8080=ns/shop/sa/web", "", []string{refused + "ns/shop/sa/web means this mesh only: add spiffe://b.example/ns/shop/sa/web to the port's entry"}},
-		{"*=spiffe://b.example.org/ns/shop/sa/web 10.0.0.0/8", "", []string{refused + "add spiffe://b.example/ns/NAMESPACE/sa/ACCOUNT"}},
-		{"", "lock", []string{"exports warning: payments.shop.svc: the pods of shop/payments refuse the calls of mesh-b"}},
-		{"9090=mesh", "lock", []string{"exports warning: payments.shop.svc: every identity of mesh-b can reach port 8080 of shop/payments"}},
+		{"8080=ns/shop/sa/web", "", []string{omitted + "ns/shop/sa/web means this mesh only: add spiffe://b.example/ns/shop/sa/web to the port's entry"}},
+		{"*=spiffe://b.example.org/ns/shop/sa/web 10.0.0.0/8", "", []string{omitted + "add spiffe://b.example/ns/NAMESPACE/sa/ACCOUNT"}},
 		{"8080=mesh", "lock", []string{"exports ok", "exports note: payments.shop.svc: NetworkPolicy lock must allow TCP port 15008 from the nodes"}},
 	} {
-		e := ExportedPort{
-			Export:   model.Export{Peer: "mesh-b", TrustDomain: "b.example", Service: model.ServiceKey{Namespace: "shop", Name: "payments", Kube: true}},
-			Workload: "shop/payments", TrustDomain: "a.example", Target: 8080, Policy: tt.policy, Access: model.PodAccess{Isolated: tt.policy != ""},
+		e := ExportedPod{
+			Workload: "shop/payments", Policy: tt.policy,
+			Exports: []model.PodExport{{Service: "payments.shop.svc", Peer: "mesh-b", TrustDomain: "b.example", Port: 8080, NeedsEntry: true}},
 		}
 		if tt.rule == "strict" {
-			e.Access.Rule = access.Rule{{Port: access.OtherPorts, Callers: access.Callers{Mesh: true}, Origin: access.Origin{Key: annotation.KeyStrict}}}
+			e.Rule = access.Rule{{Port: access.OtherPorts, Callers: access.Callers{Mesh: true}, Origin: access.Origin{Key: annotation.KeyStrict}}}
 		} else if tt.rule != "" {
 			var err error
-			if e.Access.Rule, err = access.Parse(tt.rule, access.Origin{Key: annotation.KeyAllow}); err != nil {
+			if e.Rule, err = access.Parse(tt.rule, access.Origin{Key: annotation.KeyAllow}); err != nil {
 				t.Fatal(err)
 			}
 		}
-		wantOutput(t, NodeFacts{Exported: []ExportedPort{e, e}}, "^exports", tt.want...)
+		wantOutput(t, NodeFacts{Exported: []ExportedPod{e, e}}, "^exports", tt.want...)
 	}
 }
 

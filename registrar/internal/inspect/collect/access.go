@@ -106,7 +106,7 @@ func (c *Access) collectAccessFacts(namespace string) auditcollect.Facts {
 			continue
 		}
 		if traffic, err := inbound.ReadTraffic(p.Netns); !errors.Is(err, fs.ErrNotExist) { // otherwise the pod has terminated
-			facts.Pods = append(facts.Pods, auditcollect.Pod{Pod: p, Traffic: traffic, Err: err})
+			facts.Pods = append(facts.Pods, auditcollect.Pod{Pod: p, Exports: c.src.Mesh.ListExports(p.Key), Traffic: traffic, Err: err})
 		}
 	}
 	return facts

@@ -35,7 +35,7 @@ func (c *Console) Collect(ctx context.Context, services bool) reading.Reading {
 		if problems := status.FormatProblems(convertProblems(a.Problems)); len(problems) > 0 {
 			r.PodProblems[a.Pod.Namespace+"/"+a.Pod.Name] = problems
 		}
-		if rule := c.src.describeAccess(a.Pod); len(rule.Rule)+len(rule.DryRun)+len(rule.Settings) > 0 || rule.Problem.String()+rule.HostnameRefusal != "" {
+		if rule := c.src.describeAccess(a.Pod); len(rule.Rule)+len(rule.DryRun)+len(rule.Settings)+len(rule.RefusedExports) > 0 || rule.Problem.String()+rule.HostnameRefusal != "" {
 			r.Access[a.Pod.Namespace+"/"+a.Pod.Name] = rule
 		}
 	}

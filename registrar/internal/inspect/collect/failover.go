@@ -124,29 +124,19 @@ func (p pathDiagnoser) diagnoseEgress(pod string) *netpath.Diagnosis {
 	return d
 }
 
-// listExportedPorts returns the target ports of this node's pods that peers call through a Kubernetes Service.
-func (c *Check) listExportedPorts() (out []check.ExportedPort) {
-	if c.src.Cluster == nil || c.src.Federation == nil {
+// listExportedPods returns this node's pods that peers can call only with an entry in the access rule.
+func (c *Check) listExportedPods() (out []check.ExportedPod) {
+	if c.src.Cluster == nil {
 		return nil
 	}
-	local := map[string]model.Pod{}
-	for _, p := range c.src.Pods.Pods() {
-		local[p.Namespace+"/"+p.Name] = p
-	}
-	for _, peer := range c.src.Federation.Status().Peers {
-		for _, export := range peer.KubeExports {
-			v, _ := c.src.Kube.Service(model.ServiceKey{Namespace: export.Service.Namespace, Name: export.Service.Name})
-			for _, p := range v.Ports {
-				for _, e := range p.Endpoints {
-					if pod, ok := local[formatPodRef(e.Pod)]; ok && export.Has(p.Number) && pod.Namespace == v.Key.Namespace && e.State != services.Plaintext && !pod.Access.Unknown {
-						w, _ := c.src.Cluster.findWorkload(pod)
-						out = append(out, check.ExportedPort{
-							Export: export, Workload: pod.Namespace + "/" + pod.ReportedName(), TrustDomain: pod.Identity.TrustDomain,
-							Target: e.Target.Port(), Access: pod.Access, Policy: w.Isolation.Ingress,
-						})
-					}
-				}
-			}
+	for _, pod := range c.src.Pods.Pods() {
+		exports := slices.DeleteFunc(c.src.Mesh.ListExports(pod.Key), func(e model.PodExport) bool { return !e.NeedsEntry })
+		if len(exports) > 0 && !pod.Access.Unknown {
+			w, _ := c.src.Cluster.findWorkload(pod)
+			out = append(out, check.ExportedPod{
+				Workload: pod.Namespace + "/" + pod.ReportedName(), Exports: exports, Rule: pod.Access.Rule,
+				Source: c.src.findRuleSource(pod), Policy: w.Isolation.Ingress,
+			})
 		}
 	}
 	return out

@@ -25,6 +25,8 @@ type callersView struct {
 	// entry is the source of Callers. suffix follows its last request entry.
 	entry  access.Entry
 	suffix string
+	// exceptPeers follows suffix. It concerns no caller of this mesh.
+	exceptPeers string
 	// IsUnknown is set if the rule in force is not known. Origin then says why.
 	IsUnknown bool
 }
@@ -43,7 +45,7 @@ func (c callersView) ListEntries(page *serviceView) []string {
 	} else if shown.More > 0 {
 		shown.Rows = append(shown.Rows, fmt.Sprintf("and %d more", shown.More))
 	}
-	shown.Rows[len(shown.Rows)-1] += c.suffix
+	shown.Rows[len(shown.Rows)-1] += c.suffix + c.exceptPeers
 	return shown.Rows
 }
 
@@ -94,9 +96,15 @@ func describeCallers(r reading.Reading, pod reading.Pod, port uint16) callersVie
 	out := callersView{Callers: formatCallers(entry), Origin: entry.Origin.String(), entry: entry}
 	if a.HostnameRefusal != "" {
 		out.suffix = exceptByHostname
-		out.Callers += exceptByHostname
 		out.Origin = a.HostnameRefusal
 	}
+	for _, e := range a.RefusedExports {
+		if e.Port == port {
+			out.exceptPeers += ", except from " + e.Peer + " to " + e.Service
+			out.Origin += "; " + e.DescribeRefusal()
+		}
+	}
+	out.Callers += out.suffix + out.exceptPeers
 	if proposed := a.DryRun.Find(port); len(a.DryRun) > 0 && !proposed.HasSameCallers(entry) {
 		out.DryRun = formatCallers(proposed)
 	}

@@ -7,6 +7,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
 func parseRule(t *testing.T, value string) access.Rule {
@@ -72,4 +73,16 @@ func TestLongRule(t *testing.T) {
 	})
 	checkText(t, s, "/service?name=shop/web", "POST /api/orders/refunds="+callers, "/c/d/e/f=mesh")
 	checkText(t, s, "/", "POST /api/orders/refunds=ns/shop/sa/checkout ns/shop/sa/reports … and 1 more")
+}
+
+// A port's callers exclude a peer that lacks an entry.
+func TestRefusedExport(t *testing.T) {
+	t.Parallel()
+	refused := status.Access{RefusedExports: []model.PodExport{{Service: "web.shop.svc", Peer: "mesh-b", Port: 8080}}}
+	r := reading.Reading{Time: time.Unix(1, 0), Access: map[string]status.Access{"shop/web-1": refused}}
+	for port, want := range map[uint16]string{8080: "anyone, except from mesh-b to web.shop.svc", 9090: "anyone"} {
+		if got := describeCallers(r, reading.Pod{Name: "shop/web-1"}, port).ListEntries(nil); len(got) != 1 || got[0] != want {
+			t.Errorf("port %d: got %q, want %q", port, got, want)
+		}
+	}
 }

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"log/slog"
 	"net/netip"
+	"strings"
 	"time"
 
 	"github.com/portolan-mesh/portolan/api/access"
@@ -85,7 +86,12 @@ func (r *Revoker) Review(calls []model.OpenCall) {
 }
 
 func (r *Revoker) isRefused(pod model.Pod, call model.OpenCall) bool {
-	d := pod.Access.Rule.Decide(access.Call{
+	rule := pod.Access.Rule
+	isFromPeer := strings.HasPrefix(call.CallerID, "spiffe://") && !strings.HasPrefix(call.CallerID, "spiffe://"+r.cfg.TrustDomain+"/")
+	if isFromPeer && model.NeedsEntry(!call.ByHostname, pod.Access.Isolated) {
+		rule = model.RequireEntries(rule)
+	}
+	d := rule.Decide(access.Call{
 		Port: call.Port, Caller: access.Caller{ID: call.CallerID}, TrustDomain: r.cfg.TrustDomain,
 		Method: call.Method, Path: call.Path, OverridesMethod: call.OverridesMethod, IsRawTCP: call.Path == "",
 	})

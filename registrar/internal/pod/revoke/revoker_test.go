@@ -88,6 +88,11 @@ func TestReview(t *testing.T) {
 	addHop := func(_ *fixture, c *model.OpenCall) {
 		c.AppLocal, c.App = netip.MustParseAddrPort("10.0.0.2:50000"), netip.MustParseAddrPort("10.0.0.2:5432")
 	}
+	callFromPeer := func(byHostname, isIsolated bool) func(*fixture, *model.OpenCall) {
+		return func(f *fixture, c *model.OpenCall) {
+			c.CallerID, c.ByHostname, f.pod.Access.Isolated = "spiffe://other.example/ns/shop/sa/b", byHostname, isIsolated
+		}
+	}
 	tests := []struct {
 		name, rule string
 		change     func(*fixture, *model.OpenCall)
@@ -105,6 +110,10 @@ func TestReview(t *testing.T) {
 		{"the same account in another mesh", "*=ns/shop/sa/b", func(_ *fixture, c *model.OpenCall) { c.CallerID = "spiffe://other.example/ns/shop/sa/b" }, []string{resetCaller}},
 		{"no identity, and a list", "*=ns/shop/sa/b 0.0.0.0/0", func(_ *fixture, c *model.OpenCall) { c.CallerID = "" }, []string{resetCaller}},
 		{"no identity, and no list", "*=mesh", func(_ *fixture, c *model.OpenCall) { c.CallerID = "" }, []string{"open"}},
+		{"a peer with an entry", "5432=anyone", callFromPeer(false, false), []string{"open"}},
+		{"a peer without an entry", "8080=anyone", callFromPeer(false, false), []string{resetCaller}},
+		{"a peer by hostname", "8080=anyone", callFromPeer(true, false), []string{"open"}},
+		{"a peer by hostname, under an ingress policy", "8080=anyone", callFromPeer(true, true), []string{resetCaller}},
 		{"dry run", "*=none", func(f *fixture, _ *model.OpenCall) { f.pod.Access = model.PodAccess{DryRun: f.pod.Access.Rule} }, []string{"open"}},
 		{"unknown rule", "*=none", func(f *fixture, _ *model.OpenCall) { f.pod.Access.Unknown = true }, []string{"open"}},
 		{"not a pod's network namespace", "*=none", func(_ *fixture, c *model.OpenCall) { c.Netns = "/other" }, nil},

@@ -12,6 +12,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/api/port"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
 // ListAccessFilters names the filters that apply a pod's access rule, rate limits and faults in the filter chains that lead to its application:
@@ -70,8 +71,11 @@ func AccessFilter(p Pod, rule access.Rule, name string) (*corev3.TypedExtensionC
 
 // chooseRule returns the rule for one of the pod's filters.
 func (p Pod) chooseRule(s accessScope, rule access.Rule) access.Rule {
-	if p.RefusesHostnames && !s.isKube() || p.RefusesPeers && s.isKube() && p.isForPeer(s) {
+	switch {
+	case p.RefusesHostnames && !s.isKube():
 		return access.Rule{{Port: access.OtherPorts}}
+	case p.isForPeer(s) && model.NeedsEntry(s.isKube(), p.Isolated):
+		return model.RequireEntries(rule)
 	}
 	return rule
 }

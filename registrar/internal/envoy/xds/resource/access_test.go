@@ -92,12 +92,12 @@ func TestExportFiltersHoldOnlyTarget(t *testing.T) {
 	}
 }
 
-// Entries that concern only plaintext produce the filters of a pod without a rule, which check nothing.
+// Entries that concern only plaintext produce the filters of a pod that admits anyone, which check nothing.
 func TestAccessFiltersIgnorePlaintext(t *testing.T) {
 	t.Parallel()
 	p := newGuardedPod(t)
 	strict := resourcetest.BuildAccessFilters(t, p, "8080=mesh 10.9.0.0/16; 9100=anyone; *=mesh")
-	if marshalMessages(t, strict...) != marshalMessages(t, resourcetest.BuildAccessFilters(t, p)...) {
+	if marshalMessages(t, strict...) != marshalMessages(t, resourcetest.BuildAccessFilters(t, p, "*=anyone")...) {
 		t.Error("the filters differ")
 	}
 }

@@ -82,10 +82,12 @@ func OutboundHTTPListener(id string) string { return "out-http|" + id }
 // OutboundTCPListener names the outbound TCP listener of the pod with this ID.
 func OutboundTCPListener(id string) string { return "out-tcp|" + id }
 
+const appClusterPrefix = "app|"
+
 // AppClusterName names the cluster of one port of the application in the
 // pod with this ID.
 func AppClusterName(id string, number uint16) string {
-	return "app|" + id + "|" + portText(number)
+	return appClusterPrefix + id + "|" + portText(number)
 }
 
 // ExportName names the resources of the exported port with this SNI: its cluster and load assignment at the

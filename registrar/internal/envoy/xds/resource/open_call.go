@@ -93,6 +93,7 @@ func parseOpenCall(entry *datav3.AccessLogCommon) (model.OpenCall, bool) {
 		Local:  parseAddress(entry.GetDownstreamLocalAddress()),
 		At:     at,
 	}
+	call.ByHostname = strings.HasPrefix(strings.TrimPrefix(entry.GetUpstreamCluster(), framedPrefix), appClusterPrefix)
 	if netns, ok := entry.GetCustomTags()[netnsTag]; ok {
 		local, _ := netip.ParseAddrPort(entry.GetCustomTags()[socketTag])
 		call.Netns, call.Local = netns, unmap(local)

@@ -65,9 +65,10 @@ type Pod struct {
 	ListedHTTP []uint16
 	// Marked and OnlyMarked select the inbound listeners for Services, as in model.PodServices.
 	Marked, OnlyMarked bool
-	// RefusesHostnames makes the access filters refuse all calls to the pod's mesh hostnames, and RefusesPeers all calls to
-	// its exported Kubernetes Services.
-	RefusesHostnames, RefusesPeers bool
+	// RefusesHostnames makes the access filters refuse all calls to the pod's mesh hostnames.
+	RefusesHostnames bool
+	// Isolated is as in model.PodAccess.
+	Isolated bool
 	// DryRun is the rule that the access filters only try. They ignore its ports without request entries.
 	DryRun access.Rule
 	// Limits and Faults are the pod's rate limits and injected faults.

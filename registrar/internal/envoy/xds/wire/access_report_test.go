@@ -141,7 +141,7 @@ func TestWireAccessReports(t *testing.T) {
 			m.xds.Restart()
 		}
 		client := netip.MustParseAddrPort(m.openRaw(tt.id, tt.to, tt.sni, tt.text).LocalAddr().String())
-		want := model.OpenCall{Netns: m.server.Path, Port: tt.port, CallerID: tt.id, Client: client, Local: tt.to}
+		want := model.OpenCall{Netns: m.server.Path, Port: tt.port, CallerID: tt.id, Client: client, Local: tt.to, ByHostname: tt.to.Port() == resource.InboundPort}
 		if tt.port == 5432 {
 			hop := <-hops
 			want.AppLocal, want.App = netip.MustParseAddrPort(hop[0]), netip.MustParseAddrPort(hop[1])

@@ -18,7 +18,7 @@ func (m accessMesh) exportService(targets map[uint16]uint16) {
 		m.server.spec.Exports = append(m.server.spec.Exports, resourcetest.NewKubeExport(number, target, port.HTTP))
 	}
 	m.setListeners(m.server)
-	m.setRule()
+	m.setRule("*=anyone")
 	m.envoy.Eventually("the removed chains have drained", func() bool { return m.envoy.Stat("listener_manager.total_filter_chains_draining") == 0 })
 }
 
@@ -37,6 +37,7 @@ func TestWireExportedPortsShareLimit(t *testing.T) {
 	m.serveEchoes(8080, 9090)
 	m.exportService(map[uint16]uint16{80: 8080, 81: 8080, 82: 8080, 90: 9090})
 	m.setLimits("8080=5", "")
+	m.setRule("*=anyone")
 	total, start := 0, time.Now()
 	for _, number := range []uint16{80, 81, 82} {
 		passed, _ := m.sendUntilLimited(m.newServiceClient(number))

@@ -60,6 +60,8 @@ type Pod struct {
 	Connected []inbound.Client
 	// HostnameRefusal is as in status.Access.
 	HostnameRefusal string
+	// Exports are the pod's ports that peers can reach.
+	Exports []model.PodExport
 	// Keys is the result of ExplainKeys, or zero if the pod's object is not known.
 	Keys audit.KeyChoice
 	// Uncarried holds the values of audit.Port.Uncarried.
@@ -68,6 +70,10 @@ type Pod struct {
 	Pairs []portpair.Pair
 	// Err is why Traffic or Connected could not be read.
 	Err error
+}
+
+func (p Pod) describeRules() audit.Rules {
+	return audit.Rules{Rule: p.Access.Rule, DryRun: p.Access.DryRun, Exports: p.Exports}
 }
 
 // findService returns the service under which a pod is reported. Its name selects the Namespace's key that takes
@@ -162,7 +168,7 @@ func (f Facts) describePod(p Pod) audit.Service {
 	key := findService(p.Pod)
 	s := audit.Service{Namespace: key.Namespace, Name: key.Name, Since: f.Since, NewestPod: p.Since, HostnameRefusal: p.HostnameRefusal}
 	if !p.Access.Unknown {
-		s.Rules = []audit.Rules{{Rule: p.Access.Rule, DryRun: p.Access.DryRun}}
+		s.Rules = []audit.Rules{p.describeRules()}
 	}
 	if len(p.Keys.Names) > 0 {
 		s.Keys = []audit.KeyChoice{p.Keys}

@@ -230,7 +230,7 @@ func indexServices(pods []Pod) localServices {
 		if !ok {
 			s.protocols = map[uint16]string{}
 		}
-		if r := (audit.Rules{Rule: p.Access.Rule, DryRun: p.Access.DryRun}); !p.Access.Unknown && !slices.ContainsFunc(s.rules, r.Equal) {
+		if r := p.describeRules(); !p.Access.Unknown && !slices.ContainsFunc(s.rules, r.Equal) {
 			s.rules = append(s.rules, r)
 		}
 		s.ports, s.rawPorts = append(s.ports, listKnownPorts(p.Pod)...), append(s.rawPorts, listRawPorts(p.Pod)...)
