@@ -14,6 +14,7 @@ import (
 	"github.com/portolan-mesh/portolan/plugins/connection"
 	"github.com/portolan-mesh/portolan/plugins/netns"
 	"github.com/portolan-mesh/portolan/plugins/nft"
+	"github.com/portolan-mesh/portolan/registrar/internal/host/conntrack"
 )
 
 // BlockTable is the table, of the family inet, with the connections that Block has cut off in a pod.
@@ -37,7 +38,7 @@ func Block(path string, local, remote netip.AddrPort) error {
 	if !local.IsValid() || !remote.IsValid() || local.Addr().Is4() != remote.Addr().Is4() {
 		return fmt.Errorf("block the connection from %s to %s: the addresses must be of the same family", remote, local)
 	}
-	if err := blockAll(path, []tuple{{from: local, to: remote}}); !errors.Is(err, netns.ErrGone) {
+	if err := blockAll(path, []conntrack.Tuple{{From: local, To: remote}}); !errors.Is(err, netns.ErrGone) {
 		return err
 	}
 	return nil
@@ -45,7 +46,7 @@ func Block(path string, local, remote netip.AddrPort) error {
 
 // blockAll blocks connections, given as the direction in which the pod sends. The table answers each of their packets
 // with a reset, so a socket closes as soon as it sends one.
-func blockAll(path string, connections []tuple) error {
+func blockAll(path string, connections []conntrack.Tuple) error {
 	c, err := dialPod(path)
 	if err != nil {
 		return err
@@ -76,11 +77,11 @@ func ensureTable(c conn, t table) error {
 }
 
 // changeBlocked adds or deletes the connections' elements in one transaction.
-func changeBlocked(c conn, queue func(*nftables.Set, []nftables.SetElement) error, connections []tuple) error {
+func changeBlocked(c conn, queue func(*nftables.Set, []nftables.SetElement) error, connections []conntrack.Tuple) error {
 	for _, v4 := range []bool{true, false} {
 		var elements []nftables.SetElement
 		for _, t := range connections {
-			if t.from.Addr().Is4() == v4 {
+			if t.From.Addr().Is4() == v4 {
 				elements = append(elements, nftables.SetElement{Key: encodeBlockKey(t)})
 			}
 		}
@@ -95,7 +96,7 @@ func changeBlocked(c conn, queue func(*nftables.Set, []nftables.SetElement) erro
 
 // unblockClosed deletes the elements whose sockets have closed. The kernel itself resets their peers from then on.
 func unblockClosed(c conn, path string) error {
-	var closed []tuple
+	var closed []conntrack.Tuple
 	for _, v4 := range []bool{true, false} {
 		elements, err := c.GetSetElements(new(buildBlockSet(v4)))
 		if err != nil {
@@ -103,7 +104,7 @@ func unblockClosed(c conn, path string) error {
 		}
 		for _, e := range elements {
 			t := parseBlockKey(e.Key)
-			if found, err := connection.ResetOne(path, t.from, t.to); !found && err == nil {
+			if found, err := connection.ResetOne(path, t.From, t.To); !found && err == nil {
 				closed = append(closed, t)
 			}
 		}
@@ -169,17 +170,17 @@ func loadBlockKey(v4, isSent bool) []expr.Any {
 	return out
 }
 
-func encodeBlockKey(t tuple) []byte {
+func encodeBlockKey(t conntrack.Tuple) []byte {
 	var key []byte
-	for _, end := range []netip.AddrPort{t.from, t.to} {
+	for _, end := range []netip.AddrPort{t.From, t.To} {
 		key = append(binary.BigEndian.AppendUint16(append(key, end.Addr().AsSlice()...), end.Port()), 0, 0)
 	}
 	return key
 }
 
 // parseBlockKey is the reverse of encodeBlockKey. The addresses of a malformed key are invalid.
-func parseBlockKey(key []byte) tuple {
+func parseBlockKey(key []byte) conntrack.Tuple {
 	from, _ := parseKey(key[:len(key)/2])
 	to, _ := parseKey(key[len(key)/2:])
-	return tuple{from, to}
+	return conntrack.Tuple{From: from, To: to}
 }

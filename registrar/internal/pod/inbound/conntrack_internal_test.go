@@ -24,7 +24,7 @@ func TestFindFlows(t *testing.T) {
 	four, six := connect("127.0.0.1:80"), connect("[::1]:80")
 	connect("127.0.0.2:80")
 	flows, err := findFlows(pod.Path, []connection.Open{four, {Local: six.Remote, Remote: six.Local}})
-	if err != nil || len(flows) != 2 || flows[0].original.from != four.Local || flows[1].original.from != six.Local || !flows[0].sawHandshake {
+	if err != nil || len(flows) != 2 || flows[0].Original.From != four.Local || flows[1].Original.From != six.Local || !flows[0].SawHandshake {
 		t.Errorf("got %+v, %v; want only the two entries", flows, err)
 	}
 	untracked := connection.Open{Local: four.Local, Remote: netip.MustParseAddrPort("127.0.0.1:81")}

@@ -10,6 +10,7 @@ import (
 	"github.com/portolan-mesh/portolan/plugins/capture"
 	"github.com/portolan-mesh/portolan/plugins/connection"
 	"github.com/portolan-mesh/portolan/plugins/netns"
+	"github.com/portolan-mesh/portolan/registrar/internal/host/conntrack"
 )
 
 // ResetRefused resets the open plaintext connections to the pod that the filter would refuse now, and returns their
@@ -39,9 +40,9 @@ func resetOrBlock(path string, connections []connection.Open) (int, error) {
 	if !errors.Is(err, connection.ErrResetUnsupported) {
 		return count, err
 	}
-	sent := make([]tuple, len(connections))
+	sent := make([]conntrack.Tuple, len(connections))
 	for i, c := range connections {
-		sent[i] = tuple{from: c.Local, to: c.Remote}
+		sent[i] = conntrack.Tuple{From: c.Local, To: c.Remote}
 	}
 	if err := blockAll(path, sent); err != nil {
 		return 0, err
@@ -74,16 +75,16 @@ func (f Filter) ListOpen(list connection.Lister, path string) ([]Client, error) 
 // saves their lookups in conntrack. Enforcement does not rely on it, because a source port can be shared.
 func omitMeshHops(all []connection.Open) []connection.Open {
 	marks := capture.ListEnvoyMarks()
-	ends, local, redirected := map[tuple]bool{}, map[netip.AddrPort]bool{}, map[netip.AddrPort]bool{}
+	ends, local, redirected := map[conntrack.Tuple]bool{}, map[netip.AddrPort]bool{}, map[netip.AddrPort]bool{}
 	for _, c := range all {
-		ends[tuple{from: c.Local, to: c.Remote}], local[c.Local] = true, true
+		ends[conntrack.Tuple{From: c.Local, To: c.Remote}], local[c.Local] = true, true
 		if c.Local.Addr().IsLoopback() {
 			redirected[c.Remote] = true
 		}
 	}
 	return slices.DeleteFunc(all, func(c connection.Open) bool {
 		if c.HasListener {
-			return ends[tuple{from: c.Remote, to: c.Local}] || c.Local.Addr().IsLoopback() && local[c.Remote]
+			return ends[conntrack.Tuple{From: c.Remote, To: c.Local}] || c.Local.Addr().IsLoopback() && local[c.Remote]
 		}
 		return redirected[c.Local] || c.HasMark(marks...)
 	})
@@ -137,21 +138,21 @@ func (f Filter) findPlaintext(list connection.Lister, path string, selects selec
 
 // classifyByFlows returns the selected connections that conntrack knows as incoming plaintext, and those whose handshake
 // it has missed. These are older than conntrack in this pod, or were idle until their entry expired.
-func classifyByFlows(connections []connection.Open, flows []flow, selects selector) (incoming, untracked []connection.Open) {
-	byReply, byOriginal := map[tuple]flow{}, map[tuple]flow{}
+func classifyByFlows(connections []connection.Open, flows []conntrack.Flow, selects selector) (incoming, untracked []connection.Open) {
+	byReply, byOriginal := map[conntrack.Tuple]conntrack.Flow{}, map[conntrack.Tuple]conntrack.Flow{}
 	for _, fl := range flows {
-		byReply[fl.reply], byOriginal[fl.original] = fl, fl
+		byReply[fl.Reply], byOriginal[fl.Original] = fl, fl
 	}
 	for _, c := range connections {
-		sent := tuple{from: c.Local, to: c.Remote}
+		sent := conntrack.Tuple{From: c.Local, To: c.Remote}
 		switch accepted, dialed := byReply[sent], byOriginal[sent]; {
-		case accepted.mark == probeMark || accepted.mark == capture.SourceMark:
-		case accepted.sawHandshake:
+		case accepted.Mark == probeMark || accepted.Mark == capture.SourceMark:
+		case accepted.SawHandshake:
 			// Envoy dials a loopback port from an address that is on no interface.
-			if to := accepted.original.to; !to.Addr().IsLoopback() && selects(c, to.Port()) {
+			if to := accepted.Original.To; !to.Addr().IsLoopback() && selects(c, to.Port()) {
 				incoming = append(incoming, c)
 			}
-		case !dialed.sawHandshake && !c.Local.Addr().IsLoopback() && selects(c, c.Local.Port()):
+		case !dialed.SawHandshake && !c.Local.Addr().IsLoopback() && selects(c, c.Local.Port()):
 			untracked = append(untracked, c)
 		}
 	}

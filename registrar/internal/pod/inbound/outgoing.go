@@ -9,6 +9,7 @@ import (
 	"github.com/portolan-mesh/portolan/plugins/capture"
 	"github.com/portolan-mesh/portolan/plugins/connection"
 	"github.com/portolan-mesh/portolan/plugins/netns"
+	"github.com/portolan-mesh/portolan/registrar/internal/host/conntrack"
 )
 
 // ListUncaptured returns the established connections that were opened from the network namespace at path to a selected
@@ -58,16 +59,16 @@ func confirmUncaptured(path string, candidates []connection.Open) ([]connection.
 	if err != nil {
 		return nil, err
 	}
-	excluded := map[tuple]bool{} // by the direction in which the pod sends
+	excluded := map[conntrack.Tuple]bool{} // by the direction in which the pod sends
 	for _, fl := range flows {
-		if fl.reply.from.Addr().IsLoopback() { // redirected
-			excluded[fl.original] = true
+		if fl.Reply.From.Addr().IsLoopback() { // redirected
+			excluded[fl.Original] = true
 		}
-		if fl.sawHandshake { // accepted
-			excluded[fl.reply] = true
+		if fl.SawHandshake { // accepted
+			excluded[fl.Reply] = true
 		}
 	}
-	candidates = slices.DeleteFunc(candidates, func(c connection.Open) bool { return excluded[tuple{from: c.Local, to: c.Remote}] })
+	candidates = slices.DeleteFunc(candidates, func(c connection.Open) bool { return excluded[conntrack.Tuple{From: c.Local, To: c.Remote}] })
 	directions, err := connection.FindDirections(path, candidates)
 	if err != nil {
 		return nil, err

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Arbitrary messages never cause a panic, and labels and addresses always come from the message.
+// Arbitrary messages never cause a panic, and labels always come from the message.
 func FuzzParseMessage(f *testing.F) {
 	nest := func(kind uint16, data []byte) []byte {
 		b, _ := netlink.MarshalAttributes([]netlink.Attribute{{Type: kind | netlink.Nested, Data: data}})
@@ -16,9 +16,6 @@ func FuzzParseMessage(f *testing.F) {
 	}
 	header := make([]byte, sizeOfHeader)
 	f.Add(header[:1])
-	f.Add(append(header, nest(ctTupleOriginal, nest(ctTupleIP, nest(ctSource4, []byte{10, 0, 0, 1})))...))
-	f.Add(append(header, nest(ctTupleReply, nest(ctTupleProtocol, nest(ctSourcePort, []byte{1})))...))
-	f.Add(append(header, nest(ctProtocolInfo, nest(ctInfoTCP, nest(ctFlagsOriginal, nil)))...))
 	f.Add(append(header, nest(unix.NFTA_RULE_USERDATA, []byte{1})...))
 	f.Add(append(header, nest(unix.NFTA_RULE_EXPRESSIONS, nest(unix.NFTA_LIST_ELEM, nest(unix.NFTA_EXPR_NAME, []byte("cmp\x00"))))...))
 	f.Fuzz(func(t *testing.T, message []byte) {
@@ -26,9 +23,6 @@ func FuzzParseMessage(f *testing.F) {
 			t.Errorf("%x: got the token %#x", message, token)
 		}
 		if got, err := parseRule(message); err == nil && !bytes.Contains(message, got.UserData) {
-			t.Errorf("%x: got %+v", message, got)
-		}
-		if got, _ := parseFlow(message); !bytes.Contains(message, got.original.from.Addr().AsSlice()) {
 			t.Errorf("%x: got %+v", message, got)
 		}
 	})
@@ -53,7 +47,7 @@ func FuzzParseBlockKey(f *testing.F) {
 		f.Add(make([]byte, size))
 	}
 	f.Fuzz(func(t *testing.T, key []byte) {
-		if got := parseBlockKey(key); got.from.IsValid() && got.to.IsValid() && parseBlockKey(encodeBlockKey(got)) != got {
+		if got := parseBlockKey(key); got.From.IsValid() && got.To.IsValid() && parseBlockKey(encodeBlockKey(got)) != got {
 			t.Errorf("%x: got %v", key, got)
 		}
 	})

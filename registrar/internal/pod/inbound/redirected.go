@@ -19,8 +19,8 @@ func ListRedirected(path string, port uint16) ([]netip.AddrPort, error) {
 	}
 	var dialed []netip.AddrPort
 	for _, fl := range flows {
-		if to := fl.reply.from; to.Addr().IsLoopback() && to.Port() == port && to != fl.original.to {
-			dialed = append(dialed, fl.original.to)
+		if to := fl.Reply.From; to.Addr().IsLoopback() && to.Port() == port && to != fl.Original.To {
+			dialed = append(dialed, fl.Original.To)
 		}
 	}
 	slices.SortFunc(dialed, netip.AddrPort.Compare)
