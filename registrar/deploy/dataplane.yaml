@@ -120,7 +120,8 @@ spec:
           requests: {cpu: 20m, memory: 64Mi}
         securityContext:
           runAsUser: 0
-          capabilities: {drop: [ALL], add: [SYS_ADMIN, NET_ADMIN, NET_BIND_SERVICE, DAC_OVERRIDE]}
+          # NET_RAW passes a nameserver's ICMP errors on to the pod that has asked it.
+          capabilities: {drop: [ALL], add: [SYS_ADMIN, NET_ADMIN, NET_RAW, NET_BIND_SERVICE, DAC_OVERRIDE]}
         volumeMounts:
         - {name: run, mountPath: /run/portolan, mountPropagation: HostToContainer}
         - {name: netns, mountPath: /run/netns, mountPropagation: HostToContainer}

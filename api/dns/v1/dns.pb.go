@@ -347,7 +347,12 @@ type Pod struct {
 	OwnName *Name `protobuf:"bytes,8,opt,name=own_name,json=ownName,proto3" json:"own_name,omitempty"`
 	// namespace is the pod's Kubernetes namespace, whose pods share their part of the forwarded queries. Pods without
 	// a namespace share one part. At most 253 bytes.
-	Namespace     string `protobuf:"bytes,9,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Namespace string `protobuf:"bytes,9,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// relays is true if the upstreams answer only the queries to the first upstream and to the substituted servers. Any other
+	// query goes to the server that the pod has asked. A registrar of v0.6.0 does not set it.
+	Relays bool `protobuf:"varint,10,opt,name=relays,proto3" json:"relays,omitempty"`
+	// substituted are the servers in whose place the upstreams answer, with the same limits as upstreams.
+	Substituted   []string `protobuf:"bytes,11,rep,name=substituted,proto3" json:"substituted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -445,6 +450,20 @@ func (x *Pod) GetNamespace() string {
 	return ""
 }
 
+func (x *Pod) GetRelays() bool {
+	if x != nil {
+		return x.Relays
+	}
+	return false
+}
+
+func (x *Pod) GetSubstituted() []string {
+	if x != nil {
+		return x.Substituted
+	}
+	return nil
+}
+
 // SyncResponse reports the current state. The pods of one acknowledgment may be split across several
 // responses, of which all but the last carry the previous revision. The server also sends unsolicited
 // responses when a pod's state changes.
@@ -516,7 +535,7 @@ type PodStatus struct {
 	Captured bool `protobuf:"varint,4,opt,name=captured,proto3" json:"captured,omitempty"`
 	// capture_error is why captured is false though the pod is served. At most 512 bytes.
 	CaptureError string `protobuf:"bytes,5,opt,name=capture_error,json=captureError,proto3" json:"capture_error,omitempty"`
-	// overloaded is true for a minute after a query got SERVFAIL because too many were waiting for upstream resolvers.
+	// overloaded is true for a minute after a query got SERVFAIL or was dropped, because too many were waiting for upstream resolvers.
 	Overloaded    bool `protobuf:"varint,6,opt,name=overloaded,proto3" json:"overloaded,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -681,7 +700,7 @@ const file_dns_v1_dns_proto_rawDesc = "" +
 	"\x04Name\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04vip4\x18\x02 \x01(\tR\x04vip4\x12\x12\n" +
-	"\x04vip6\x18\x03 \x01(\tR\x04vip6\"\xaf\x02\n" +
+	"\x04vip6\x18\x03 \x01(\tR\x04vip6\"\xe9\x02\n" +
 	"\x03Pod\x12;\n" +
 	"\n" +
 	"attachment\x18\x01 \x01(\v2\x1b.portolan.cni.v1.AttachmentR\n" +
@@ -693,7 +712,10 @@ const file_dns_v1_dns_proto_rawDesc = "" +
 	"\bsearches\x18\x06 \x03(\tR\bsearches\x12\x1b\n" +
 	"\tipv6_only\x18\a \x01(\bR\bipv6Only\x120\n" +
 	"\bown_name\x18\b \x01(\v2\x15.portolan.dns.v1.NameR\aownName\x12\x1c\n" +
-	"\tnamespace\x18\t \x01(\tR\tnamespace\"Z\n" +
+	"\tnamespace\x18\t \x01(\tR\tnamespace\x12\x16\n" +
+	"\x06relays\x18\n" +
+	" \x01(\bR\x06relays\x12 \n" +
+	"\vsubstituted\x18\v \x03(\tR\vsubstituted\"Z\n" +
 	"\fSyncResponse\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12.\n" +
 	"\x04pods\x18\x02 \x03(\v2\x1a.portolan.dns.v1.PodStatusR\x04pods\"\xf0\x01\n" +

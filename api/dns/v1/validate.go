@@ -91,6 +91,9 @@ func (x *Pod) validateAt(field string) error {
 	if err := checkUpstreams(field+".upstreams", x.GetUpstreams()); err != nil {
 		return err
 	}
+	if err := checkUpstreams(field+".substituted", x.GetSubstituted()); err != nil {
+		return err
+	}
 	if err := limit.Bytes(field+".namespace", x.GetNamespace(), MaxName); err != nil {
 		return err
 	}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -95,6 +96,36 @@ func TestOwnResolver(t *testing.T) {
 	} {
 		if got, err := tc.pod.Lookup(t.Context(), tc.name); err != nil || got.Rcode != tc.rcode {
 			t.Errorf("%s in pod %s: %+v (%v), want %s", tc.name, tc.pod.Spec.Name, got, err, tc.rcode)
+		}
+	}
+}
+
+// The server that a pod asks answers, although the runtime has reported another nameserver or none. In that case, the node's
+// nameservers answer in place of the pod's gateway, on which no server listens.
+func TestAskedNameserver(t *testing.T) {
+	n := startNode(t, node.Options{})
+	addPod(t, n, multiPort("payments-1"))
+	client := addClient(t, n, "client")
+	waitHealthy(t, n, 8080, 1)
+	unreported := addPod(t, n, node.PodSpec{Name: "unreported", Annotations: map[string]string{"endpoint.aether.io/ports": "none"}, ResolvConf: "options ndots:1\n"})
+	gateway := netip.PrefixFrom(client.IP(), 24).Masked().Addr().Next().String()
+	for _, tc := range []struct {
+		pod                 *node.Pod
+		server, name, rcode string
+	}{
+		{client, node.OtherResolverIP, node.OtherName, "NOERROR"},
+		{client, node.OtherResolverIP, "payments.aether.internal", "NOERROR"},
+		{client, node.ResolverIP, node.OtherName, "NXDOMAIN"},
+		{unreported, node.OtherResolverIP, node.OtherName, "NOERROR"},
+		{unreported, node.ResolverIP, node.OtherName, "NXDOMAIN"},
+		{unreported, gateway, node.OutsideName, "NOERROR"},
+	} {
+		conf := filepath.Join(t.TempDir(), "resolv.conf")
+		must(t, os.WriteFile(conf, []byte("nameserver "+tc.server+"\n"), 0o644))
+		for _, network := range []string{"udp", "tcp"} {
+			if got, err := tc.pod.Lookup(t.Context(), "-resolv-conf", conf, "-network", network, tc.name); err != nil || got.Rcode != tc.rcode {
+				t.Errorf("%s: %s from %s over %s: %+v (%v), want %s", tc.pod.Spec.Name, tc.name, tc.server, network, got, err, tc.rcode)
+			}
 		}
 	}
 }

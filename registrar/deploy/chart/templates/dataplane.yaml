@@ -90,7 +90,7 @@ kind: DaemonSet
         resources: {{ toJson $v.dns.resources }}
         securityContext:
           runAsUser: 0
-          capabilities: {drop: [ALL], add: [SYS_ADMIN, NET_ADMIN, NET_BIND_SERVICE, DAC_OVERRIDE]}
+          capabilities: {drop: [ALL], add: [SYS_ADMIN, NET_ADMIN, NET_RAW, NET_BIND_SERVICE, DAC_OVERRIDE]}
         volumeMounts:
         - {name: run, mountPath: /run/portolan, mountPropagation: HostToContainer}
         - {name: netns, mountPath: {{ $netns }}, mountPropagation: HostToContainer}

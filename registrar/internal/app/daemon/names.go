@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/vishvananda/netlink"
+
 	"github.com/portolan-mesh/portolan/api/authority"
 	"github.com/portolan-mesh/portolan/registrar/internal/dns"
 	"github.com/portolan-mesh/portolan/registrar/internal/dns/forward"
@@ -61,7 +63,7 @@ func (n meshNames) listExcesses(listPods func() []model.Pod) (out []model.Excess
 		if slices.ContainsFunc(overloaded, func(s dns.PodStatus) bool { return s.Key == pod.Key }) {
 			out = append(out, model.Excess{
 				Namespace: pod.Namespace, Resource: dnsQueries, Effect: model.ShareRefused,
-				Message: fmt.Sprintf("pod %s got SERVFAIL, because %d of its queries or its namespace's part of the node's %d were waiting for a "+
+				Message: fmt.Sprintf("pod %s got SERVFAIL or no response, because %d of its queries or its namespace's part of the node's %d were waiting for a "+
 					"nameserver",
 					pod.Name, forward.DefaultLimits().Most, forward.DefaultLimits().Shared),
 			}.WithFix("check that the pod can reach its nameservers, or cache its lookups"))
@@ -140,11 +142,33 @@ func (n meshNames) convertPod(pod model.Pod) dns.Pod {
 	if slices.ContainsFunc(servers, func(s netip.Addr) bool { return slices.Contains(n.replaced, s) }) {
 		servers = nil
 	}
+	upstreams := dns.Upstreams(pod, servers, n.services)
+	var substituted []netip.Addr
+	if len(upstreams) == 0 {
+		substituted = n.replaced
+	}
+	if !n.orchestrated && len(pod.ResolvConf.Servers) == 0 {
+		substituted = append(findGateways(pod), substituted...)
+	}
 	return dns.Pod{
 		Key: pod.Key, Netns: pod.Netns, IPv6: pod.IPv6(), IPv6Only: !pod.IPv4(), Disabled: !pod.MeshDNS(),
-		Upstreams: dns.Upstreams(pod, servers, n.services), Searches: dns.Searches(searches), OwnName: n.OwnName(pod),
-		Namespace: pod.Namespace,
+		Upstreams: upstreams, Searches: dns.Searches(searches), OwnName: n.OwnName(pod),
+		Namespace: pod.Namespace, Relays: true, Substituted: dns.Upstreams(pod, substituted, n.services),
 	}
+}
+
+// findGateways returns the node's addresses on the pod's link. Without a kubelet, a pod's resolv.conf can name its gateway
+// although no server listens there.
+func findGateways(pod model.Pod) (gateways []netip.Addr) {
+	for _, address := range pod.Own() {
+		routes, _ := netlink.RouteGet(address.AsSlice()) // a node without a route to the pod is not its gateway
+		for _, r := range routes {
+			if source, ok := netip.AddrFromSlice(r.Src); ok && r.Gw == nil {
+				gateways = append(gateways, source.Unmap())
+			}
+		}
+	}
+	return gateways
 }
 
 // OwnName returns the pod's own mesh name with the pod's addresses. It returns the zero value if

@@ -70,7 +70,8 @@ func TestPodNames(t *testing.T) {
 		},
 		{
 			name: "the node's, replaced by flag", names: meshNames{replaced: parseAddrs("10.96.0.10"), orchestrated: true},
-			pod: model.Pod{ResolvConf: model.ResolvConf{Servers: parseAddrs("10.96.0.10", "10.7.0.53")}},
+			pod:  model.Pod{ResolvConf: model.ResolvConf{Servers: parseAddrs("10.96.0.10", "10.7.0.53")}},
+			want: dns.Pod{Substituted: ask("10.96.0.10:53")},
 		},
 		{
 			name: "its own despite the flag", names: meshNames{replaced: parseAddrs("10.96.0.10"), orchestrated: true},
@@ -79,7 +80,8 @@ func TestPodNames(t *testing.T) {
 		},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			tc.pod.Namespace, tc.pod.Addresses, tc.want.Namespace = "shop", parseAddrs("10.1.0.2"), "shop"
+			tc.pod.Namespace, tc.pod.Addresses = "shop", parseAddrs("198.51.100.2")
+			tc.want.Namespace, tc.want.Relays = "shop", true
 			if diff := cmp.Diff(tc.want, tc.names.convertPod(tc.pod), cmp.Comparer(func(a, b netip.AddrPort) bool { return a == b }), cmpopts.EquateComparable(netip.Addr{})); diff != "" {
 				t.Errorf("mesh DNS gets (-want +got):\n%s", diff)
 			}

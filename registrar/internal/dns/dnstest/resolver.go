@@ -51,6 +51,12 @@ func NoAnswer(dns.ResponseWriter, *dns.Msg) {}
 // namespace; port 0 picks a free port.
 func NewResolver(tb testing.TB, in *Namespace, addr string) *Resolver {
 	tb.Helper()
+	return NewSigningResolver(tb, in, addr, nil)
+}
+
+// NewSigningResolver is like NewResolver, with TSIG secrets by the name of their key.
+func NewSigningResolver(tb testing.TB, in *Namespace, addr string, secrets map[string]string) *Resolver {
+	tb.Helper()
 	r := &Resolver{handle: Answer}
 	var packet net.PacketConn
 	var stream net.Listener
@@ -76,6 +82,7 @@ func NewResolver(tb testing.TB, in *Namespace, addr string) *Resolver {
 			r.mu.Unlock()
 			handle(w, q)
 		})
+		s.TsigSecret = secrets
 		s.MsgAcceptFunc = func(dns.Header) dns.MsgAcceptAction { return dns.MsgAccept }
 		started := make(chan struct{})
 		s.NotifyStartedFunc = func() { close(started) }

@@ -10,5 +10,6 @@
 // process dies, the capture expires by itself.
 //
 // The responder decides how to handle a query, and the forwarder queries upstream resolvers. This package
-// opens the forwarder's sockets in the pod's namespace, and does not interpret names.
+// opens the forwarder's sockets in the pod's namespace, and does not interpret names. It relays the
+// messages for servers other than the pod's first nameserver.
 package pods

@@ -43,7 +43,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	return &Metrics{
 		udp:          newOutcomes(queries, "udp"),
 		tcp:          newOutcomes(queries, "tcp"),
-		overload:     counter("portolan_dns_overload_total", "Queries that got SERVFAIL because the pod had too many queries waiting for upstream nameservers."),
+		overload:     counter("portolan_dns_overload_total", "Queries that got SERVFAIL or were dropped, because the pod had too many queries waiting for nameservers."),
 		panics:       counter("portolan_dns_panics_total", "Queries dropped because they caused a panic in the parser."),
 		writeErrors:  counter("portolan_dns_write_errors_total", "Responses that could not be sent to the client."),
 		conns:        gauge("portolan_dns_tcp_connections", "Open TCP connections from pods."),

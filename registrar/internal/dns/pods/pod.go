@@ -207,7 +207,7 @@ func drainLookups(s *service) {
 	deadline := time.After(drainTimeout)
 	poll := time.NewTicker(drainPollInterval)
 	defer poll.Stop()
-	for s.share.InUse() > 0 {
+	for s.share.InUse()+s.relay.share.InUse()+int(s.streams.Load()) > 0 {
 		select {
 		case <-deadline:
 			return
@@ -268,7 +268,7 @@ func (p *pod) keepAlive(ctx context.Context, w watch) error {
 			}
 			continue
 		}
-		p.setStatus(Status{State: Serving, Captured: true, Overloaded: w.service.share.WasRefused()})
+		p.setStatus(Status{State: Serving, Captured: true, Overloaded: w.service.share.WasRefused() || w.service.relay.share.WasRefused()})
 		next = aliveInterval
 		if first {
 			// Spread out the refreshes of pods that were opened together.

@@ -9,7 +9,9 @@ import (
 	"os"
 	"runtime"
 	"runtime/debug"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/miekg/dns"
@@ -17,11 +19,11 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/dns/forward"
 	"github.com/portolan-mesh/portolan/registrar/internal/dns/responder"
 	"github.com/portolan-mesh/portolan/registrar/internal/dns/table"
+	"github.com/portolan-mesh/portolan/registrar/internal/host/conntrack"
 )
 
 const (
-	// maxQuery is the largest query that is read, in bytes. Clients stay far below it; a larger datagram is
-	// dropped, and a larger TCP message closes its connection.
+	// maxQuery is the largest datagram that is read, in bytes. Clients stay far below it, and a larger one is dropped.
 	maxQuery = 4096
 	// maxReadErrors is the number of consecutive read errors after which a socket is reopened.
 	maxReadErrors = 16
@@ -47,6 +49,7 @@ type service struct {
 	responder Responder
 	forwarder Forwarder
 	share     *forward.Share
+	relay     *relay
 	metrics   *Metrics
 	log       *slog.Logger
 	// pod is read for each query; it changes when the pod's upstreams do.
@@ -56,6 +59,8 @@ type service struct {
 
 	// running tracks the loops, connections and lookups; reading tracks the loops that read datagrams.
 	running, reading sync.WaitGroup
+	// streams counts the relayed TCP connections.
+	streams atomic.Int32
 	// failed receives the first error of a loop whose socket was not closed by us.
 	failed chan error
 
@@ -96,10 +101,11 @@ func (s *service) stop() {
 	s.conns = nil
 	s.mu.Unlock()
 	s.running.Wait()
+	s.relay.origins.close()
 }
 
 func (s *service) serveUDP(ctx context.Context, conn *net.UDPConn) error {
-	buf := make([]byte, maxQuery+1)
+	buf, local := make([]byte, maxQuery+1), conn.LocalAddr().(*net.UDPAddr).AddrPort()
 	errs := 0
 	for served := 1; ; served++ {
 		if served%fairShare == 0 {
@@ -118,7 +124,7 @@ func (s *service) serveUDP(ctx context.Context, conn *net.UDPConn) error {
 			s.metrics.udp.count(responder.Dropped)
 			continue
 		}
-		s.handleQuery(ctx, query{raw: buf[:n]}, func(reply []byte) {
+		s.handleQuery(ctx, query{raw: buf[:n], received: conntrack.Tuple{From: from, To: local}}, func(reply []byte) {
 			if _, err := conn.WriteToUDPAddrPort(reply, from); err != nil {
 				s.metrics.writeErrors.Inc()
 			}
@@ -129,7 +135,10 @@ func (s *service) serveUDP(ctx context.Context, conn *net.UDPConn) error {
 // query is one message with its origin.
 type query struct {
 	raw []byte
-	tcp bool
+	// received has the addresses after the redirect.
+	received conntrack.Tuple
+	// stream is nil for UDP.
+	stream *streamRelay
 	// release is called once, after the query was answered or dropped. May be nil.
 	release func()
 }
@@ -144,13 +153,26 @@ func (s *service) handleQuery(ctx context.Context, q query, reply func([]byte)) 
 		}
 	}
 	count := &s.metrics.udp
-	if q.tcp {
+	isTCP := q.stream != nil
+	if isTCP {
 		count = &s.metrics.tcp
 	}
 	pod := s.pod()
-	d := s.decideQuery(responder.Query{Raw: q.raw, TCP: q.tcp, IPv6: pod.IPv6, IPv6Only: pod.IPv6Only, Searches: pod.Searches, OwnName: pod.OwnName})
+	if len(pod.Upstreams) == 0 {
+		pod.Upstreams = s.upstreams()
+	}
+	d := s.decideQuery(responder.Query{Raw: q.raw, TCP: isTCP, IPv6: pod.IPv6, IPv6Only: pod.IPv6Only, Searches: pod.Searches, OwnName: pod.OwnName})
+	origin, isRelayed := s.relay.chooseServer(pod, q, d)
+	if isRelayed {
+		d.Outcome = responder.Forwarded
+	}
 	count.count(d.Outcome)
 	switch {
+	case isRelayed && isTCP:
+		s.relayMessage(ctx, q.stream, origin, q.raw)
+		done()
+	case isRelayed:
+		s.relayDatagram(ctx, pod.Namespace, origin, slices.Clone(q.raw), reply)
 	case d.Outcome != responder.Forwarded:
 		sendReply(reply, d.Reply)
 		done()
@@ -160,10 +182,7 @@ func (s *service) handleQuery(ctx context.Context, q query, reply func([]byte)) 
 		sendReply(reply, d.ServerFailure(0, ""))
 		done()
 	default:
-		req := forward.Request{Query: append([]byte(nil), q.raw...), Upstreams: pod.Upstreams, TCP: q.tcp}
-		if len(req.Upstreams) == 0 {
-			req.Upstreams = s.upstreams()
-		}
+		req := forward.Request{Query: append([]byte(nil), q.raw...), Upstreams: pod.Upstreams, TCP: isTCP}
 		s.running.Go(func() {
 			defer done()
 			defer s.share.Release()

@@ -205,6 +205,7 @@ func (s *Set) newService(p *pod, d *dialer) *service {
 	}
 	return &service{
 		responder: s.cfg.Responder, forwarder: s.cfg.NewForwarder(dial), share: s.cfg.Limiter.Share(),
+		relay:   &relay{origins: &originFinder{dialer: d, log: s.cfg.Log}, dialer: d, zone: z, share: s.cfg.Limiter.Share()},
 		metrics: s.cfg.Metrics, log: s.cfg.Log, pod: p.currentConfig, upstreams: s.cfg.Upstreams,
 	}
 }

@@ -9,6 +9,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/host/conntrack"
 )
 
 const (
@@ -74,17 +76,25 @@ func (s *service) closeConn(conn net.Conn) {
 // serveConn answers each query of one connection as soon as its response is ready, in any order (RFC 7766,
 // 6.2.1.1). It returns when no more queries arrive and all have been answered.
 func (s *service) serveConn(ctx context.Context, conn net.Conn) {
-	w := &frameWriter{conn: conn}
+	stream := &streamRelay{client: &frameWriter{conn: conn}}
 	slots := make(chan struct{}, maxPipelined)
+	q := query{stream: stream, release: func() { <-slots }}
+	if tcp, ok := conn.(*net.TCPConn); ok {
+		q.received = conntrack.Tuple{From: tcp.RemoteAddr().(*net.TCPAddr).AddrPort(), To: tcp.LocalAddr().(*net.TCPAddr).AddrPort()}
+	}
 	buf := make([]byte, maxQuery)
+	var err error
 	for {
-		raw, err := readFrame(conn, buf)
-		if err != nil {
+		var idleUntil time.Time
+		if stream.server == nil {
+			idleUntil = time.Now().Add(idleTimeout)
+		}
+		if q.raw, err = readFrame(conn, buf, idleUntil); err != nil {
 			break
 		}
 		slots <- struct{}{}
-		s.handleQuery(ctx, query{raw: raw, tcp: true, release: func() { <-slots }}, func(reply []byte) {
-			if err := w.write(reply); err != nil {
+		s.handleQuery(ctx, q, func(reply []byte) {
+			if err := stream.client.write(reply, time.Now().Add(frameTimeout)); err != nil {
 				s.metrics.writeErrors.Inc()
 			}
 		})
@@ -93,23 +103,27 @@ func (s *service) serveConn(ctx context.Context, conn net.Conn) {
 	for range maxPipelined {
 		slots <- struct{}{}
 	}
+	stream.finish(err)
 }
 
 // errFrame closes a connection that does not speak DNS.
 var errFrame = errors.New("length of a message out of range")
 
-// readFrame reads one message into buf.
-func readFrame(conn net.Conn, buf []byte) ([]byte, error) {
+// readFrame reads one message, into buf if it fits. An update can be larger than any query.
+func readFrame(conn net.Conn, buf []byte, idleUntil time.Time) ([]byte, error) {
 	var length [2]byte
-	if err := conn.SetReadDeadline(time.Now().Add(idleTimeout)); err != nil {
+	if err := conn.SetReadDeadline(idleUntil); err != nil {
 		return nil, err
 	}
 	if _, err := io.ReadFull(conn, length[:]); err != nil {
 		return nil, err
 	}
 	n := int(binary.BigEndian.Uint16(length[:]))
-	if n < minQuery || n > len(buf) {
+	if n < minQuery {
 		return nil, errFrame
+	}
+	if n > len(buf) {
+		buf = make([]byte, n)
 	}
 	if err := conn.SetReadDeadline(time.Now().Add(frameTimeout)); err != nil {
 		return nil, err
@@ -124,14 +138,14 @@ type frameWriter struct {
 	conn net.Conn
 }
 
-// write sends one message of at most 65535 bytes. It closes the connection of a client that does not read,
+// write sends one message of at most 65535 bytes. It closes the connection of a peer that does not read,
 // because nothing after a partial message can be parsed.
-func (w *frameWriter) write(msg []byte) error {
+func (w *frameWriter) write(msg []byte, deadline time.Time) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	frame := make([]byte, 2, 2+len(msg))
 	binary.BigEndian.PutUint16(frame, uint16(len(msg)))
-	if err := w.conn.SetWriteDeadline(time.Now().Add(frameTimeout)); err != nil {
+	if err := w.conn.SetWriteDeadline(deadline); err != nil {
 		return err
 	}
 	if _, err := w.conn.Write(append(frame, msg...)); err != nil {

@@ -40,6 +40,7 @@ func (e echo) Exchange(ctx context.Context, req forward.Request) ([]byte, error)
 func newTestService(f Forwarder) *service {
 	return &service{
 		responder: forwardAll{}, forwarder: f, share: forward.NewLimiter(forward.DefaultLimits()).Share(),
+		relay:   &relay{share: forward.NewLimiter(forward.DefaultLimits()).Share()},
 		metrics: NewMetrics(prometheus.NewRegistry()), log: slog.New(slog.DiscardHandler),
 		pod: func() table.Pod { return table.Pod{} }, upstreams: func() []netip.AddrPort { return nil },
 	}

@@ -48,6 +48,15 @@ func parseQuery(raw []byte, tcp bool) (*parsedQuery, bool) {
 	return p, true
 }
 
+// isSigned reports whether the query ends with a TSIG or SIG(0) record.
+func (p *parsedQuery) isSigned() bool {
+	if len(p.msg.Extra) == 0 {
+		return false
+	}
+	last := p.msg.Extra[len(p.msg.Extra)-1].Header().Rrtype
+	return last == dns.TypeTSIG || last == dns.TypeSIG
+}
+
 // newReply returns an empty reply with the code.
 func (p *parsedQuery) newReply(rcode int) *dns.Msg {
 	m := &dns.Msg{}

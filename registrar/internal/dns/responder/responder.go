@@ -83,9 +83,15 @@ type Decision struct {
 	Reply []byte
 	// Limit is the size of the largest response that the client accepts, in bytes.
 	Limit int
+	// IsForMesh is set for a query for a mesh name, which must not leave the node.
+	IsForMesh bool
 
 	query *parsedQuery
 }
+
+// SuitsAnyResolver reports whether the message is an ordinary query for a name outside the mesh. A signed query, an update or
+// a zone transfer is meant for one server.
+func (d Decision) SuitsAnyResolver() bool { return d.Outcome == Forwarded && !d.query.isSigned() }
 
 // Responder answers from a zone. It is stateless.
 type Responder struct {
@@ -110,6 +116,16 @@ func (r *Responder) Respond(q Query) Decision {
 	if !ok {
 		return Decision{Outcome: Malformed, Reply: headerReply(raw, dns.RcodeFormatError)}
 	}
+	vip, kind := r.zone.Lookup(p.name.Bytes(), q.Searches)
+	if q.OwnName.Matches(&p.name) {
+		vip, kind = q.OwnName.Addresses, table.Known
+	}
+	d := r.decideParsed(q, p, vip, kind)
+	d.IsForMesh = kind != table.Foreign
+	return d
+}
+
+func (r *Responder) decideParsed(q Query, p *parsedQuery, vip table.VIP, kind table.Kind) Decision {
 	if p.opt != nil && p.opt.Version() != 0 {
 		return p.packReply(p.newReply(dns.RcodeBadVers), Unsupported)
 	}
@@ -117,10 +133,6 @@ func (r *Responder) Respond(q Query) Decision {
 	// A transfer is a stream of messages, which the forwarder does not support.
 	if qtype == dns.TypeAXFR || qtype == dns.TypeIXFR {
 		return p.packReply(p.newReply(dns.RcodeRefused), Refused)
-	}
-	vip, kind := r.zone.Lookup(p.name.Bytes(), q.Searches)
-	if q.OwnName.Matches(&p.name) {
-		vip, kind = q.OwnName.Addresses, table.Known
 	}
 	if kind == table.Foreign {
 		return Decision{Outcome: Forwarded, Limit: p.limit, query: p}

@@ -48,6 +48,10 @@ type Pod struct {
 	IPv6Only bool
 	// Upstreams, if not empty, replace Settings.Upstreams.
 	Upstreams []netip.AddrPort
+	// Relays is set if the upstream resolvers answer only the queries to the first of them and to Substituted.
+	Relays bool
+	// Substituted are the servers in whose place the upstream resolvers answer.
+	Substituted []netip.AddrPort
 	// Searches are the search domains in the pod's resolv.conf, lower case, without a trailing dot.
 	Searches []string
 	// Disabled pods serve DNS themselves: no socket is opened, and nothing is captured.
@@ -85,7 +89,8 @@ func (o OwnName) message() *dnsv1.Name {
 // Equal compares every field.
 func (p Pod) Equal(o Pod) bool {
 	return p.Key == o.Key && p.Netns == o.Netns && p.IPv6 == o.IPv6 && p.IPv6Only == o.IPv6Only && p.Disabled == o.Disabled &&
-		p.Namespace == o.Namespace && p.OwnName == o.OwnName && slices.Equal(p.Upstreams, o.Upstreams) && slices.Equal(p.Searches, o.Searches)
+		p.Namespace == o.Namespace && p.OwnName == o.OwnName && slices.Equal(p.Upstreams, o.Upstreams) && slices.Equal(p.Searches, o.Searches) &&
+		p.Relays == o.Relays && slices.Equal(p.Substituted, o.Substituted)
 }
 
 // Message returns the wire form.
@@ -93,7 +98,7 @@ func (p Pod) Message() *dnsv1.Pod {
 	return &dnsv1.Pod{
 		Attachment: KeyMessage(p.Key), Netns: p.Netns, Ipv6: p.IPv6, Ipv6Only: p.IPv6Only,
 		Upstreams: upstreamTexts(p.Upstreams), Searches: p.Searches, Disabled: p.Disabled, OwnName: p.OwnName.message(),
-		Namespace: p.Namespace,
+		Namespace: p.Namespace, Relays: p.Relays, Substituted: upstreamTexts(p.Substituted),
 	}
 }
 
@@ -137,11 +142,15 @@ func podFrom(m *dnsv1.Pod) (Pod, error) {
 	if err != nil {
 		return Pod{}, err
 	}
+	substituted, err := upstreamsFrom(m.GetSubstituted())
+	if err != nil {
+		return Pod{}, err
+	}
 	addresses, err := vipFrom(m.GetOwnName())
 	return Pod{
 		Key: model.KeyOf(m.GetAttachment()), Netns: m.GetNetns(), IPv6: m.GetIpv6(), IPv6Only: m.GetIpv6Only(),
 		Upstreams: upstreams, Searches: m.GetSearches(), Disabled: m.GetDisabled(), Namespace: m.GetNamespace(),
-		OwnName: OwnName{Name: m.GetOwnName().GetName(), Addresses: addresses},
+		OwnName: OwnName{Name: m.GetOwnName().GetName(), Addresses: addresses}, Relays: m.GetRelays(), Substituted: substituted,
 	}, err
 }
 
