@@ -11,6 +11,7 @@ import (
 	"github.com/containernetworking/cni/pkg/skel"
 	"github.com/containernetworking/cni/pkg/types"
 
+	"github.com/portolan-mesh/portolan/api/cni/ownedlist"
 	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
 	"github.com/portolan-mesh/portolan/plugins/portolan/internal/client"
 	"github.com/portolan-mesh/portolan/plugins/portolan/internal/netconf"
@@ -24,6 +25,9 @@ func (p *plugin) add(args *skel.CmdArgs) error {
 	start := p.now()
 	conf, err := netconf.Parse(args.StdinData)
 	if err != nil {
+		return err
+	}
+	if err := p.checkOrigin(conf.Origin); err != nil {
 		return err
 	}
 	netns, err := openPodNetns(args)
@@ -63,6 +67,22 @@ func (p *plugin) add(args *skel.CmdArgs) error {
 		log.Info("passed through", "reason", why)
 	}
 	p.result = prev.Document
+	return nil
+}
+
+// checkOrigin returns CNI code 11 if the network plugin has changed its configuration since the mesh copied it, as it can at boot.
+// The pod would otherwise keep a network with the old settings. The runtime's next attempt uses the new copy.
+func (p *plugin) checkOrigin(origin ownedlist.Origin) error {
+	if origin == (ownedlist.Origin{}) {
+		return nil
+	}
+	isOutdated, err := origin.Refresh(p.now())
+	if err != nil {
+		p.log.Warn("cannot compare the network configuration with its source", "error", err)
+	}
+	if isOutdated {
+		return types.NewError(types.ErrTryAgainLater, origin.Source+" has changed: the next attempt uses the new configuration", "")
+	}
 	return nil
 }
 

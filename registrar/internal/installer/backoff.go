@@ -6,13 +6,12 @@ const (
 	// backoffResetDelay is how long our entry must stay unchanged before repairs are immediate
 	// again.
 	backoffResetDelay = time.Minute
-	// immediateRepairs is the number of repairs that are made without delay; the last of them uses an owned
-	// list. After that, the delay doubles with each repair.
+	// immediateRepairs is the number of repairs that are made without delay. After that, the delay doubles with each repair.
 	immediateRepairs = 3
 	firstDelay       = time.Second
 	maxDelay         = 30 * time.Second
 	// maxLost is how many times an owned list may be removed before we conclude that the primary plugin
-	// allows no other file, and put our entry into the foreign file again.
+	// allows no other file, and put our entry into the foreign file.
 	maxLost = 2
 )
 
@@ -28,7 +27,10 @@ type backoff struct {
 // remainingDelay returns how long the next repair has to wait at now.
 func (b *backoff) remainingDelay(now time.Time) time.Duration {
 	if b.repairs > 0 && now.Sub(b.last) >= backoffResetDelay+b.currentDelay() {
-		*b = backoff{}
+		b.repairs = 0
+		if !b.ownedListsRejected() {
+			b.lost = 0
+		}
 	}
 	if b.repairs == 0 {
 		return 0
@@ -50,9 +52,6 @@ func (b *backoff) currentDelay() time.Duration {
 
 // recordRepair counts a repair that is made at now.
 func (b *backoff) recordRepair(now time.Time) { b.repairs, b.last = b.repairs+1, now }
-
-// isContended reports whether to use an owned list instead of the foreign list.
-func (b *backoff) isContended() bool { return b.repairs >= immediateRepairs-1 }
 
 // ownedListsRejected reports whether owned lists keep being removed.
 func (b *backoff) ownedListsRejected() bool { return b.lost >= maxLost }

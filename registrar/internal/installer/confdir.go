@@ -13,6 +13,7 @@ import (
 
 	"github.com/containernetworking/cni/libcni"
 
+	"github.com/portolan-mesh/portolan/api/cni/ownedlist"
 	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
@@ -107,7 +108,7 @@ func (f *confFile) readList() error {
 	if err != nil {
 		return emptyFile(f.text, err)
 	}
-	f.owned, f.network, f.version = isOwned(f.text), l.Name, l.CNIVersion
+	f.owned, f.network, f.version = ownedlist.IsOwned(strings.TrimSuffix(f.name, setAsideSuffix), f.text), l.Name, l.CNIVersion
 	f.loopback = len(l.Plugins) > 0
 	for _, p := range l.Plugins {
 		f.loopback = f.loopback && p.Network.Type == "loopback"

@@ -7,12 +7,9 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/portolan-mesh/portolan/api/cni/ownedlist"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
-
-// sourceKey is the JSON key under which an owned list records the name of its source file. Runtimes ignore
-// unknown keys.
-const sourceKey = "portolan.aether.io/source"
 
 // errAlone means that the list has no plugin that could come before ours.
 var errAlone = fmt.Errorf("it has no plugin other than portolan: %w", model.Fix("add the plugin that assigns the address before it"))
@@ -83,7 +80,7 @@ func findEntries(array json.RawMessage, base int) ([]span, error) {
 			return nil, err
 		}
 		end := int(dec.InputOffset())
-		out = append(out, span{start: base + end - len(raw), end: base + end, ours: isOurs(raw)})
+		out = append(out, span{start: base + end - len(raw), end: base + end, ours: ownedlist.IsEntry(raw)})
 	}
 	return out, nil
 }
@@ -205,42 +202,4 @@ func canonicalJSON(text []byte) ([]byte, error) {
 		return nil, err
 	}
 	return json.Marshal(v)
-}
-
-// ownedList returns the owned list that replaces a foreign file: the same network with our
-// entry after it. A single configuration becomes the only other plugin of a list with its
-// name and version.
-func ownedList(f confFile, entry []byte) ([]byte, error) {
-	name, err := json.Marshal(f.name)
-	if err != nil {
-		return nil, err
-	}
-	if f.list {
-		text, err := insertEntry(f.text, entry)
-		if err != nil {
-			return nil, err
-		}
-		at := bytes.IndexByte(text, '{') + 1
-		return applyEdits(text, []edit{{start: at, end: at, text: fmt.Appendf(nil, `%q:%s,`, sourceKey, name)}}), nil
-	}
-	version, err := json.Marshal(f.version)
-	if err != nil {
-		return nil, err
-	}
-	network, err := json.Marshal(f.network)
-	if err != nil {
-		return nil, err
-	}
-	return fmt.Appendf(nil, "{\n  %q: %s,\n  \"cniVersion\": %s,\n  \"name\": %s,\n  \"plugins\": [\n    %s,\n    %s\n  ]\n}\n",
-		sourceKey, name, version, network, bytes.TrimSpace(f.text), entry), nil
-}
-
-// isOwned reports whether text is an owned list.
-func isOwned(text []byte) bool {
-	var fields map[string]json.RawMessage
-	if json.Unmarshal(text, &fields) != nil {
-		return false
-	}
-	_, ok := fields[sourceKey]
-	return ok
 }

@@ -9,6 +9,8 @@ import (
 
 	"github.com/containernetworking/cni/libcni"
 
+	"github.com/portolan-mesh/portolan/api/cni/ownedlist"
+
 	"github.com/portolan-mesh/portolan/testdata"
 )
 
@@ -50,7 +52,7 @@ func TestEntry(t *testing.T) {
 			if err != nil || string(got) != tt.want {
 				t.Errorf("%s, %v, want %s", got, err, tt.want)
 			}
-			if !isOurs(got) {
+			if !ownedlist.IsEntry(got) {
 				t.Error("the entry is not recognized as ours")
 			}
 		})
@@ -150,11 +152,11 @@ func TestOwnedList(t *testing.T) {
 			if err != nil || f.source == nil {
 				t.Fatalf("no source: %v", err)
 			}
-			text, err := ownedList(*f.source, []byte(entryText))
+			text, err := ownedlist.NewOrigin("/02-own.conflist", tt.file, f.source.text).Build(f.source.text, []byte(entryText))
 			if err != nil {
 				t.Fatal(err)
 			}
-			if !isOwned(text) || isOwned([]byte(tt.text)) {
+			if !ownedlist.IsOwned("02-own.conflist", text) || ownedlist.IsOwned("03-copy.conflist", text) || ownedlist.IsOwned(tt.file, []byte(tt.text)) {
 				t.Error("an owned list is not recognized")
 			}
 			got, err := libcni.NetworkConfFromBytes(text)
@@ -252,7 +254,7 @@ func foreignEntries(t *testing.T, text []byte) string {
 	}
 	var keep []json.RawMessage
 	for _, p := range plugins {
-		if !isOurs(p) {
+		if !ownedlist.IsEntry(p) {
 			keep = append(keep, p)
 		}
 	}

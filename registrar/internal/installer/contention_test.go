@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/containernetworking/cni/libcni"
 )
 
 // countRewrites returns for how many seconds a primary rewrites its file: ten minutes, or
@@ -20,7 +22,7 @@ func countRewrites() int {
 }
 
 // A primary rewrites its file every second for ten minutes, in each way that primaries use.
-// Our entry is only missing until the first repairs, and we write only a few times.
+// Our entry is never missing, and we write only what has changed.
 func TestPrimaryRewritesEverySecond(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
@@ -29,11 +31,11 @@ func TestPrimaryRewritesEverySecond(t *testing.T) {
 		write func(n *testNode, k int)
 		most  int
 	}{
-		{"in place", func(n *testNode, _ int) { n.writeConf("10-flannel.conflist", flannel) }, immediateRepairs + 1},
-		{"by a rename", func(n *testNode, _ int) { n.writeConfAtomically("10-flannel.conflist", flannel) }, immediateRepairs + 1},
+		{"in place", func(n *testNode, _ int) { n.writeConf("10-flannel.conflist", flannel) }, 1},
+		{"by a rename", func(n *testNode, _ int) { n.writeConfAtomically("10-flannel.conflist", flannel) }, 1},
 		{"something new each time", func(n *testNode, k int) {
 			n.writeConf("10-flannel.conflist", strings.Replace(flannel, "cbr0", fmt.Sprintf("cbr%d", k), 1))
-		}, 28},
+		}, countRewrites()},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -53,7 +55,7 @@ func TestPrimaryRewritesEverySecond(t *testing.T) {
 				}
 				n.advance(time.Second)
 			}
-			if missing > immediateRepairs {
+			if missing > 0 {
 				t.Errorf("the entry was gone %d times", missing)
 			}
 			writes := n.readMetric(i, "conf_writes_total")
@@ -65,27 +67,72 @@ func TestPrimaryRewritesEverySecond(t *testing.T) {
 	}
 }
 
-// Repairs that stay in place do not lead to an owned list. Only the next overwrite does.
-func TestNoOwnedListWhileEntryIsIntact(t *testing.T) {
+// The primary's file is never changed, and its changes reach the owned list, which gets its mode.
+func TestOwnedListFollowsSource(t *testing.T) {
 	t.Parallel()
 	n := newTestNode(t)
 	i := n.newInstaller(nil)
-	for range immediateRepairs { // the installation, and all immediate repairs but the last
-		n.writeConf("10-flannel.conflist", flannel)
+	for _, text := range []string{flannel, strings.Replace(flannel, "cbr0", "cbr1", 1), cilium} {
+		n.writeConf("10-x.conflist", text)
 		i.Install(t.Context())
+		want, err := libcni.NetworkConfFromBytes([]byte(text))
+		got, loadErr := loadConfList(n.conf)
+		if err != nil || loadErr != nil || got.Name != want.Name || len(got.Plugins) != len(want.Plugins)+1 || n.readConf("10-x.conflist") != text {
+			t.Errorf("the runtime loads %s (%v, %v) for %s", n.readConf("02-own.conflist"), err, loadErr, n.readConf("10-x.conflist"))
+		}
 	}
-	i.Install(t.Context())
-	if got := n.confNames(); !slices.Equal(got, []string{"10-flannel.conflist"}) {
-		t.Errorf("with the entry intact: files %v", got)
-	}
-	n.writeConf("10-flannel.conflist", flannel)
-	i.Install(t.Context())
-	if got := n.confNames(); !slices.Equal(got, []string{"02-own.conflist", "10-flannel.conflist"}) {
-		t.Errorf("after another overwrite: files %v", got)
+	if info, err := os.Stat(filepath.Join(n.conf, "02-own.conflist")); err != nil || info.Mode() != 0o600 {
+		t.Errorf("the copy of a private file: %v, %v", info, err)
 	}
 }
 
-// The installer also waits longer for a primary that removes its file and creates it again.
+// addPlugin returns a list with one more plugin, as another program's installer writes it.
+func addPlugin(t *testing.T, text, plugin string) string {
+	t.Helper()
+	l, err := parseList([]byte(text))
+	if err != nil {
+		t.Fatal(err)
+	}
+	end := l.plugins[len(l.plugins)-1].end
+	return text[:end] + `,{"type":"` + plugin + `"}` + text[end:]
+}
+
+// The installer does not write against another program that builds on the first file too.
+func TestOtherInstallers(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		// from is the file that the program reads, and to the file that it writes.
+		from, to, plugin string
+		files            []string
+	}{
+		"it edits the owned list":  {"02-own.conflist", "02-own.conflist", "istio-cni", []string{"02-own.conflist", "10-flannel.conflist"}},
+		"it has edited the source": {"10-flannel.conflist", "10-flannel.conflist", "istio-cni", []string{"10-flannel.conflist"}},
+		"it copies the owned list": {"02-own.conflist", "05-cilium.conflist", ciliumType, []string{"05-cilium.conflist", "10-flannel.conflist"}},
+		"it has copied the source": {"10-flannel.conflist", "05-cilium.conflist", ciliumType, []string{"05-cilium.conflist", "10-flannel.conflist"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := newTestNode(t)
+			n.writeConf("10-flannel.conflist", flannel)
+			i := n.newInstaller(nil)
+			i.Install(t.Context())
+			n.writeConf(tt.to, addPlugin(t, n.readConf(tt.from), tt.plugin))
+			for range 3 {
+				s := i.Install(t.Context())
+				if chain := n.pluginTypes(); !s.Chained || !strings.Contains(chain, tt.plugin) || !slices.Equal(n.confNames(), tt.files) {
+					t.Fatalf("chain %s, files %v, state %+v", chain, n.confNames(), s)
+				}
+			}
+			if writes := n.readMetric(i, "conf_writes_total"); writes > 2 {
+				t.Errorf("%d writes", writes)
+			}
+			if _, err := Uninstall(t.Context(), n.conf); err != nil || !strings.HasPrefix(n.pluginTypes(), "flannel,portmap") || strings.Contains(n.pluginTypes(), PluginType) {
+				t.Errorf("after the uninstallation: chain %s, %v", n.pluginTypes(), err)
+			}
+		})
+	}
+}
+
+// The owned list stays while a primary removes its file and creates it again.
 func TestPrimaryRemovesItsFile(t *testing.T) {
 	t.Parallel()
 	n := newTestNode(t)
@@ -95,7 +142,7 @@ func TestPrimaryRemovesItsFile(t *testing.T) {
 	for k := range countRewrites() {
 		n.removeConf("10-flannel.conflist")
 		i.Install(t.Context())
-		if k > immediateRepairs && n.pluginTypes() != "flannel,portmap,portolan" {
+		if n.pluginTypes() != "flannel,portmap,portolan" {
 			t.Fatalf("second %d: chain %s while the primary is without its file", k, n.pluginTypes())
 		}
 		n.writeConf("10-flannel.conflist", flannel)
@@ -105,7 +152,7 @@ func TestPrimaryRemovesItsFile(t *testing.T) {
 		}
 		n.advance(time.Second)
 	}
-	if writes := n.readMetric(i, "conf_writes_total"); writes > immediateRepairs+1 {
+	if writes := n.readMetric(i, "conf_writes_total"); writes > 1 {
 		t.Errorf("%d writes", writes)
 	}
 }
@@ -157,7 +204,7 @@ func TestExclusivePrimary(t *testing.T) {
 // the renamed file as well, since Cilium restores that file when it is uninstalled.
 func TestSetAside(t *testing.T) {
 	t.Parallel()
-	n := newTestNode(t)
+	n := newInPlaceNode(t)
 	n.writeConf("10-flannel.conflist", flannel)
 	n.writeConf("99-other.conflist.cilium_bak", flannel)
 	i := n.newInstaller(nil)
@@ -185,24 +232,24 @@ func TestSetAside(t *testing.T) {
 	}
 }
 
-// After a minute without a rewrite, repairs are immediate again. An owned list that was
-// made before stays, because it works.
+// An owned list that is removed now and then is written again. One that is removed twice within a minute is given up for good.
 func TestCalm(t *testing.T) {
 	t.Parallel()
 	n := newTestNode(t)
 	n.writeConf("10-flannel.conflist", flannel)
 	i := n.newInstaller(nil)
-	for range immediateRepairs + 2 {
-		i.Install(t.Context())
-		n.writeConf("10-flannel.conflist", flannel)
-	}
-	if n.pluginTypes() != "flannel,portmap,portolan" || len(n.confNames()) != 2 {
-		t.Fatalf("chain %s, files %v", n.pluginTypes(), n.confNames())
-	}
-	n.advance(backoffResetDelay + maxDelay)
-	n.writeConf("10-flannel.conflist", strings.Replace(flannel, "cbr0", "cbr1", 1))
-	if i.Install(t.Context()); !strings.Contains(n.readConf("02-own.conflist"), "cbr1") {
-		t.Errorf("the owned list was not updated: %s", n.readConf("02-own.conflist"))
+	i.Install(t.Context())
+	for k, tt := range []struct {
+		pause time.Duration
+		files int
+	}{{time.Hour, 2}, {time.Hour, 2}, {0, 2}, {time.Hour, 1}, {time.Hour, 1}} {
+		if n.readConf("02-own.conflist") != "" {
+			n.removeConf("02-own.conflist")
+		}
+		if s := i.Install(t.Context()); !s.Chained || len(n.confNames()) != tt.files {
+			t.Fatalf("removal %d: files %v, state %+v", k, n.confNames(), s)
+		}
+		n.advance(tt.pause)
 	}
 }
 
@@ -236,7 +283,7 @@ func TestSourceIsGone(t *testing.T) {
 // The installer applies such a late write to the new file.
 func TestLateWriter(t *testing.T) {
 	t.Parallel()
-	n := newTestNode(t)
+	n := newInPlaceNode(t)
 	n.writeConf("10-flannel.conflist", flannel)
 	f, err := os.OpenFile(filepath.Join(n.conf, "10-flannel.conflist"), os.O_WRONLY, 0)
 	if err != nil {
@@ -275,11 +322,11 @@ func TestChangedMeanwhile(t *testing.T) {
 	path := filepath.Join(n.conf, "10-flannel.conflist")
 	n.writeConf("10-flannel.conflist", flannel)
 	for _, old := range [][]byte{[]byte("something older"), nil} {
-		if err := replaceConf(path, old, []byte("ours")); err == nil || n.readConf("10-flannel.conflist") != flannel {
+		if err := replaceConf(path, path, old, []byte("ours")); err == nil || n.readConf("10-flannel.conflist") != flannel {
 			t.Errorf("%v, file %s", err, n.readConf("10-flannel.conflist"))
 		}
 	}
-	if err := replaceConf(filepath.Join(n.conf, "gone.conflist"), []byte("x"), []byte("ours")); err == nil {
+	if err := replaceConf(filepath.Join(n.conf, "gone.conflist"), path, []byte("x"), []byte("ours")); err == nil {
 		t.Error("a removed file was created again")
 	}
 	left, err := filepath.Glob(filepath.Join(n.conf, ".portolan-*.tmp"))

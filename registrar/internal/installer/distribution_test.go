@@ -43,7 +43,7 @@ func TestWrongBinDir(t *testing.T) {
 		c.BinDir += "2"
 		c.Instance, c.Entry.Socket = "b", "/new.sock"
 	})
-	if s := other.Install(t.Context()); !s.Chained || s.Problem != "" || !strings.Contains(n.readConf("10-net.conflist"), "/new.sock") {
+	if s := other.Install(t.Context()); !s.Chained || s.Problem != "" || !strings.Contains(n.readConf("02-own.conflist"), "/new.sock") {
 		t.Errorf("an existing entry: %+v", s)
 	}
 }

@@ -1,14 +1,13 @@
 // Package installer adds the CNI plugin to the runtime's chain and keeps it there. It copies the binary,
-// inserts our entry into the network configuration that the runtime loads, and watches both directories. It
+// puts our entry into the network configuration that the runtime loads, and watches both directories. It
 // removes the entry only when it is certain that the mesh is being removed from the node.
 //
 // # Where the entry goes
 //
-// A runtime loads the first file, by name, of .conf, .conflist and .json. If that is a
-// list, the installer adds the entry to it and changes no other byte. If it is a single
-// configuration, a symbolic link, or a list that its owner keeps rewriting, the installer
-// adds an owned list that sorts before it: a copy with our entry, which is updated when its
-// source changes. It never removes, renames or converts foreign files.
+// A runtime loads the first file, by name, of .conf, .conflist and .json. The installer adds an owned list
+// that sorts before it; see package ownedlist. If the primary plugin removes other files, or another program
+// builds on the first file too, the installer adds the entry to that file instead, and changes no other byte.
+// It never removes, renames or converts foreign files.
 //
 // # Who may write
 //

@@ -4,13 +4,12 @@ import (
 	"encoding/json"
 	"fmt"
 
-	"github.com/containernetworking/cni/pkg/types"
-
+	"github.com/portolan-mesh/portolan/api/cni/ownedlist"
 	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
 )
 
 // PluginType is the CNI type of the plugin and the name of its binary.
-const PluginType = "portolan"
+const PluginType = ownedlist.PluginType
 
 // pluginCapabilities returns the capabilities that make a supporting runtime pass the pod's annotations and
 // resolv.conf content to the plugin.
@@ -47,19 +46,4 @@ func (e Entry) JSON() ([]byte, error) {
 		return nil, fmt.Errorf("entry of the network configuration: %w", err)
 	}
 	return text, nil
-}
-
-// isOurs reports whether a runtime would call our plugin for this entry of a list. It
-// decodes the entry like libcni: first into a map, then by the field's name.
-func isOurs(entry []byte) bool {
-	var fields map[string]any
-	if json.Unmarshal(entry, &fields) != nil {
-		return false
-	}
-	again, err := json.Marshal(fields)
-	if err != nil {
-		return false
-	}
-	var conf types.PluginConf
-	return json.Unmarshal(again, &conf) == nil && conf.Type == PluginType
 }

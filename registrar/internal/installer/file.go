@@ -8,26 +8,23 @@ import (
 	"io/fs"
 	"os"
 
+	"github.com/portolan-mesh/portolan/api/cni/ownedlist"
 	"github.com/portolan-mesh/portolan/registrar/internal/host/atomicfile"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
-
-// tempPattern is the name pattern of temporary files. Runtimes do not load this extension, and the name
-// identifies us because other processes share the directories.
-const tempPattern = ".portolan-*.tmp"
 
 // errChanged means that another process changed the file while we were replacing it.
 var errChanged = errors.New("the file was modified concurrently")
 
 // replaceConf replaces the configuration at path with text. The file must still have the content old, or be
-// missing if old is nil; otherwise nothing is changed and the error is errChanged.
-func replaceConf(path string, old, text []byte) error {
-	info, err := os.Stat(path) // follow links: a link's own mode is 0777
+// missing if old is nil; otherwise nothing is changed and the error is errChanged. It gets the mode and owner of the file at like.
+func replaceConf(path, like string, old, text []byte) error {
+	info, err := os.Stat(like) // follow links: a link's own mode is 0777
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return atomicfile.Write(path, bytes.NewReader(text), atomicfile.Options{
-		Mode: 0o644, Like: info, Temp: tempPattern,
+		Mode: 0o644, Like: info, Temp: ownedlist.TempPattern,
 		Ready: func() error { return checkUnchanged(path, old) },
 	})
 }
@@ -78,7 +75,7 @@ func copyBinary(source, target string) (bool, error) {
 			return false, err
 		}
 	}
-	err = atomicfile.Write(target, src, atomicfile.Options{Mode: binaryMode, Temp: tempPattern})
+	err = atomicfile.Write(target, src, atomicfile.Options{Mode: binaryMode, Temp: ownedlist.TempPattern})
 	return err == nil, err
 }
 

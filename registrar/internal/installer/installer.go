@@ -13,6 +13,7 @@ import (
 
 	"github.com/fsnotify/fsnotify"
 
+	"github.com/portolan-mesh/portolan/api/cni/ownedlist"
 	"github.com/portolan-mesh/portolan/registrar/internal/host/atomicfile"
 )
 
@@ -200,7 +201,7 @@ func (i *Installer) withMarker(ctx context.Context, fn func(*marker) error) erro
 func (i *Installer) claimOwnership(m *marker) (bool, error) {
 	if !i.claimed {
 		// We hold the lock, so no other instance is still writing these files.
-		if err := errors.Join(atomicfile.RemoveTemporary(i.cfg.ConfDir, tempPattern), atomicfile.RemoveTemporary(i.cfg.BinDir, tempPattern)); err != nil {
+		if err := errors.Join(atomicfile.RemoveTemporary(i.cfg.ConfDir, ownedlist.TempPattern), atomicfile.RemoveTemporary(i.cfg.BinDir, ownedlist.TempPattern)); err != nil {
 			i.log.Warn("cannot remove temporary files of an earlier installer", "error", err)
 		}
 	}

@@ -25,7 +25,7 @@ const calico = `{"name":"k8s-pod-network","cniVersion":"0.4.0","type":"calico","
 // entry is added again once, and nothing else in the file differs.
 func TestOverwrittenByPrimary(t *testing.T) {
 	t.Parallel()
-	n := newTestNode(t)
+	n := newInPlaceNode(t)
 	n.writeConf("10-flannel.conflist", flannel)
 	i, _ := n.runInstaller(nil)
 	n.awaitTypes("flannel,portmap,portolan")
@@ -54,7 +54,7 @@ func TestOverwrittenByPrimary(t *testing.T) {
 // Changes are noticed immediately, even if the directory's path is not in canonical form.
 func TestDirWithSlash(t *testing.T) {
 	t.Parallel()
-	n := newTestNode(t)
+	n := newInPlaceNode(t)
 	n.writeConf("10-flannel.conflist", flannel)
 	n.runInstaller(func(c *Config) { c.ConfDir += "/" })
 	n.awaitTypes("flannel,portmap,portolan")
@@ -68,7 +68,7 @@ func TestDirWithSlash(t *testing.T) {
 // that the runtime loads. The renamed file stays unchanged.
 func TestFollowsRename(t *testing.T) {
 	t.Parallel()
-	n := newTestNode(t)
+	n := newInPlaceNode(t)
 	n.writeConf("05-x.conflist", strings.Replace(flannel, "cbr0", "x", 1))
 	n.runInstaller(nil)
 	n.awaitTypes("flannel,portmap,portolan")
@@ -134,8 +134,11 @@ func TestMultus(t *testing.T) {
 	n := newTestNode(t)
 	writeFile(t, n.cfg.BinDir, "multus-shim", "a plugin")
 	n.writeConf("10-flannel.conflist", flannel)
-	i := n.newInstaller(nil)
+	i := n.newInstaller(func(c *Config) { c.OwnedName = "00-multus-portolan.conflist" })
 	i.Install(t.Context())
+	if got := n.confNames(); !slices.Equal(got, []string{"00-multus-portolan.conflist", "10-flannel.conflist"}) {
+		t.Errorf("Multus would choose its primary network from %v", got)
+	}
 	n.writeConf("00-multus.conf", multus)
 	for _, chain := range []string{"multus-shim,portolan", "flannel,portmap,portolan", "multus-shim,portolan"} {
 		i.Install(t.Context())
@@ -197,7 +200,7 @@ func TestUninstallFromSymbolicLink(t *testing.T) {
 // or on exit, even if the removal is certain. The owner cleans up on exit.
 func TestTwoInstances(t *testing.T) {
 	t.Parallel()
-	n := newTestNode(t)
+	n := newInPlaceNode(t)
 	n.writeConf("10-flannel.conflist", flannel)
 	gone := func(c *Config) { c.Removal = removal{removed: true} }
 	a, stopA := n.runInstaller(gone)
@@ -230,7 +233,7 @@ func TestTwoInstances(t *testing.T) {
 // needs to repair it, and not before.
 func TestTakeover(t *testing.T) {
 	t.Parallel()
-	n := newTestNode(t)
+	n := newInPlaceNode(t)
 	n.writeConf("10-flannel.conflist", flannel)
 	a := n.newInstaller(nil)
 	a.Install(t.Context())
@@ -293,7 +296,7 @@ func TestReaderSeesWholeFiles(t *testing.T) {
 		} {
 			text, err := edit(old)
 			if err == nil {
-				err = replaceConf(path, old, text)
+				err = replaceConf(path, path, old, text)
 			}
 			if err != nil {
 				t.Fatal(err)
@@ -382,7 +385,7 @@ func readFile(t *testing.T, path string) string {
 // The watch is opened again later.
 func TestWatchFails(t *testing.T) {
 	t.Parallel()
-	n := newTestNode(t)
+	n := newInPlaceNode(t)
 	n.writeConf("10-flannel.conflist", flannel)
 	broken := make(chan bool, 1)
 	broken <- true
@@ -430,7 +433,7 @@ func TestDirIsRecreated(t *testing.T) {
 }
 
 // An empty file that the runtime would load first is neither edited nor hidden. The state
-// names it, and the plugin counts as not chained, although the next file has the entry.
+// names it, and the plugin counts as not chained.
 func TestBrokenForeignFile(t *testing.T) {
 	t.Parallel()
 	n := newTestNode(t)
@@ -492,7 +495,7 @@ func TestUnusableFiles(t *testing.T) {
 // must wait rather than start unmeshed.
 func TestNoBinaryNoEntry(t *testing.T) {
 	t.Parallel()
-	n := newTestNode(t)
+	n := newInPlaceNode(t)
 	n.writeConf("10-flannel.conflist", flannel)
 	n.writeConf("../portolan.source", "")
 	i := n.newInstaller(nil)
@@ -552,7 +555,7 @@ func TestOrder(t *testing.T) {
 			created = append(created, filepath.Base(e.Name))
 		}
 	}
-	if !slices.Equal(created, []string{"portolan", "10-flannel.conflist"}) {
+	if !slices.Equal(created, []string{"portolan", "02-own.conflist"}) {
 		t.Errorf("order %v", created)
 	}
 }
@@ -583,7 +586,7 @@ func TestContainerdReloads(t *testing.T) {
 		t.Fatal(err)
 	}
 	n.newInstaller(nil).Install(t.Context())
-	final := filepath.Join(n.conf, "10-flannel.conflist")
+	final := filepath.Join(n.conf, "02-own.conflist")
 	loaded := ""
 	var before fsnotify.Event
 	for {
@@ -683,7 +686,7 @@ func TestLinkToNothing(t *testing.T) {
 // runtime loads: a node whose chain is correct stays Ready.
 func TestNothingCanBeWritten(t *testing.T) {
 	t.Parallel()
-	n := newTestNode(t)
+	n := newInPlaceNode(t)
 	n.writeConf("10-flannel.conflist", flannel)
 	n.newInstaller(nil).Install(t.Context())
 	n.removeConf(markerName)

@@ -69,7 +69,7 @@ func (i *Installer) applyLateWrite() error {
 	if err != nil {
 		return err
 	}
-	err = i.writeConf(changeSet{write: r.name, old: r.text, text: again})
+	err = i.writeConf(changeSet{write: r.name, source: r.name, old: r.text, text: again})
 	if errors.Is(err, errChanged) {
 		return nil // the new file has a newer change
 	}

@@ -5,9 +5,9 @@ import (
 	"strings"
 )
 
-// multusPrefix is the name prefix of an owned list that calls Multus. On startup Multus uses the first
+// multusPrefix hides an owned list from Multus. On startup Multus uses the first
 // configuration in the directory whose name does not begin with 00-multus as the pods' primary network. If it
-// picked our list it would call itself, and no pod on the node could start.
+// picked our list it would call itself, or depend on a file that we replace, and no pod on the node could start.
 const multusPrefix = "00-multus-"
 
 // isMultus reports whether the file calls Multus, which calls the primary plugin itself. The primary plugin's

@@ -32,6 +32,8 @@ type testNode struct {
 	logs *logs
 	mu   sync.Mutex
 	time time.Time // guarded by mu
+	// inPlace makes its installers behave as after a primary plugin has rejected the owned list.
+	inPlace bool
 	// metrics of each installer.
 	metrics map[*Installer]*prometheus.Registry
 }
@@ -82,6 +84,14 @@ func newTestNode(t *testing.T) *testNode {
 	return n
 }
 
+// newInPlaceNode is like newTestNode for a node whose installers edit the primary plugin's file.
+func newInPlaceNode(t *testing.T) *testNode {
+	t.Helper()
+	n := newTestNode(t)
+	n.inPlace = true
+	return n
+}
+
 func (n *testNode) now() time.Time {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -106,7 +116,9 @@ func (n *testNode) newInstaller(change func(*Config)) *Installer {
 	if err != nil {
 		n.t.Fatal(err)
 	}
-	n.metrics[i] = reg
+	if n.metrics[i] = reg; n.inPlace {
+		i.backoff.lost = maxLost
+	}
 	return i
 }
 

@@ -1,14 +1,17 @@
 package installer
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
+	"github.com/portolan-mesh/portolan/api/cni/ownedlist"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -149,6 +152,9 @@ func (i *Installer) repairChain(f dirContents) (time.Duration, error) {
 		return i.removeOrphans(f, now)
 	}
 	i.orphaned = time.Time{}
+	if f.broken != nil {
+		return 0, nil // an owned list would hide it, and move the pods to the next file's network
+	}
 	todo, err := i.planChanges(f)
 	if err != nil || todo.isEmpty() {
 		return 0, err
@@ -166,7 +172,7 @@ func (i *Installer) repairChain(f dirContents) (time.Duration, error) {
 		if err := i.writeConf(todo); err != nil {
 			return 0, err
 		}
-		if i.chained {
+		if i.chained && !todo.followsSource {
 			i.backoff.recordRepair(now)
 		}
 		if first := f.loadedFile(); i.chained && !first.isChained() {
@@ -211,8 +217,10 @@ func (i *Installer) removeOrphans(f dirContents, now time.Time) (time.Duration, 
 // changeSet is one update of the directory: first a file to write, then owned lists to remove and foreign
 // lists from which to remove our entry.
 type changeSet struct {
-	write           string
-	old, text       []byte
+	write, source string
+	old, text     []byte
+	// followsSource is set if the write only brings a working owned list up to date.
+	followsSource   bool
 	remove, unchain []string
 }
 
@@ -220,65 +228,72 @@ func (t changeSet) isEmpty() bool { return t.write == "" && len(t.remove) == 0 &
 
 // planChanges returns the changes that the directory needs.
 func (i *Installer) planChanges(f dirContents) (changeSet, error) {
-	var t changeSet
 	src := *f.source
-	if !i.needsOwnedList(src, len(f.own) > 0) {
-		for _, c := range f.own {
-			t.remove = append(t.remove, c.name)
-		}
-		text, err := insertEntry(src.text, i.entry)
-		if err != nil {
-			return t, fmt.Errorf("%s: %w", filepath.Join(i.cfg.ConfDir, src.name), err)
-		}
-		if string(text) != string(src.text) {
-			t.write, t.old, t.text = src.name, src.text, text
-		}
-		return t, nil
+	name, err := chooseOwnedName(i.cfg.OwnedName, f)
+	var t changeSet
+	switch {
+	case src.isEditable() && (err != nil || i.backoff.ownedListsRejected() || f.isSharedChain()):
+		t, err = i.planEntry(f)
+	case err != nil:
+		return t, err
+	default:
+		t, err = i.planOwnedList(name, f)
 	}
-	name, err := ownedName(i.cfg.OwnedName, f)
+	if t.source = src.name; err != nil {
+		return t, fmt.Errorf("%s: %w", filepath.Join(i.cfg.ConfDir, src.name), err)
+	}
+	return t, nil
+}
+
+// planEntry returns the changes that put our entry into the source itself.
+func (i *Installer) planEntry(f dirContents) (t changeSet, err error) {
+	for _, c := range f.own {
+		t.remove = append(t.remove, c.name)
+	}
+	text, err := insertEntry(f.source.text, i.entry)
+	if err == nil && !bytes.Equal(text, f.source.text) {
+		t.write, t.old, t.text = f.source.name, f.source.text, text
+	}
+	return t, err
+}
+
+// planOwnedList returns the changes that keep a current copy of the source under this name. Another program may have added its
+// own entry to the copy, so the copy is replaced only if its source or our entry has changed.
+func (i *Installer) planOwnedList(name string, f dirContents) (t changeSet, err error) {
+	src := *f.source
+	origin := ownedlist.NewOrigin(filepath.Join(i.cfg.ConfDir, name), filepath.Join(i.cfg.ConfDir, src.name), src.text)
+	entry, err := origin.Annotate(i.entry)
 	if err != nil {
 		return t, err
 	}
-	text, err := ownedList(src, i.entry)
-	if err != nil {
-		return t, fmt.Errorf("%s: %w", filepath.Join(i.cfg.ConfDir, src.name), err)
+	t.write = name
+	if t.text, err = origin.Build(src.text, entry); err != nil {
+		return t, err
 	}
-	t.write, t.text = name, text
 	for _, c := range f.files {
 		if src.isMultus() && c.name != src.name && c.isChained() {
 			t.unchain = append(t.unchain, c.name)
 		}
 	}
 	for _, c := range f.own {
-		switch {
+		switch text, _ := insertEntry(c.text, entry); {
 		case c.name != name:
 			t.remove = append(t.remove, c.name)
-		case equalJSON(c.text, text):
+		case bytes.Equal(text, c.text):
 			t.write = ""
 		default:
-			t.old = c.text
+			t.old, t.followsSource = c.text, c.isChained()
 		}
 	}
 	return t, nil
 }
 
-// needsOwnedList reports whether our entry goes into an owned list and not into the source.
-func (i *Installer) needsOwnedList(src confFile, haveOwned bool) bool {
-	switch {
-	case !src.list || src.mode.Type() == fs.ModeSymlink:
-		return true
-	case i.backoff.ownedListsRejected():
-		return false
-	default:
-		return haveOwned || i.backoff.isContended() && !src.isChained()
-	}
-}
-
-// ownedName returns a name that sorts before every foreign file.
-func ownedName(name string, f dirContents) (string, error) {
+// chooseOwnedName returns a name that sorts before every foreign file.
+func chooseOwnedName(name string, f dirContents) (string, error) {
 	candidates := []string{name, "00-" + name}
 	// Keep the prefix while Multus restarts, during which it removes its file.
-	if hidden := multusPrefix + name; f.source.isMultus() || slices.ContainsFunc(f.own, func(c confFile) bool { return c.name == hidden }) {
+	hidden := multusPrefix + strings.TrimPrefix(name, multusPrefix)
+	if f.source.isMultus() || slices.ContainsFunc(f.own, func(c confFile) bool { return c.name == hidden }) {
 		candidates = slices.Insert(candidates, 0, hidden)
 	}
 	for _, candidate := range candidates {
@@ -293,13 +308,13 @@ func ownedName(name string, f dirContents) (string, error) {
 func (i *Installer) writeConf(t changeSet) error {
 	path := filepath.Join(i.cfg.ConfDir, t.write)
 	var before *replaced
-	if t.old != nil && !isOwned(t.old) {
+	if t.write == t.source {
 		var err error
 		if before, err = keepReplaced(path, t, i.cfg.Now()); err != nil {
 			return err
 		}
 	}
-	if err := replaceConf(path, t.old, t.text); err != nil {
+	if err := replaceConf(path, filepath.Join(i.cfg.ConfDir, t.source), t.old, t.text); err != nil {
 		before.close()
 		return fmt.Errorf("write %s: %w", path, err)
 	}

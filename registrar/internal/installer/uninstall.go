@@ -130,7 +130,7 @@ func cleanFile(path string, owned bool) (string, error) {
 		if bytes.Equal(old, text) {
 			return "", nil
 		}
-		if err := replaceConf(path, old, text); !errors.Is(err, errChanged) {
+		if err := replaceConf(path, path, old, text); !errors.Is(err, errChanged) {
 			return "entry removed", err
 		}
 	}

@@ -28,9 +28,13 @@ func TestInstall(t *testing.T) {
 	writeFile(t, list, primaryList)
 	writeFile(t, filepath.Join(bin, "bridge"), "marks the runtime's plugin directory")
 	n := startNode(t, node.Options{RegistrarFlags: []string{"--cni-conf-dir", conf, "--cni-bin-dir", bin}})
-	chained := func() bool { return strings.Contains(readFile(t, list), `{"type":"portolan"`) }
+	owned := filepath.Join(conf, "00-multus-portolan.conflist")
+	chained := func() bool {
+		text, _ := os.ReadFile(owned)
+		return strings.Contains(string(text), `"portolan"`) && readFile(t, list) == primaryList
+	}
 	if !chained() {
-		t.Fatalf("the registrar is ready, and the list is %s", readFile(t, list))
+		t.Fatalf("the registrar is ready, and the plugin is not in %s", owned)
 	}
 	if readFile(t, plugin) != readFile(t, n.Binary("portolan")) {
 		t.Error("the installed plugin is not the one beside the registrar")
@@ -39,8 +43,7 @@ func TestInstall(t *testing.T) {
 		t.Errorf("portolan_cni_chained is %q, %v", value, err)
 	}
 
-	writeFile(t, list, primaryList)
-	if err := os.Remove(plugin); err != nil {
+	if err := errors.Join(os.Remove(owned), os.Remove(plugin)); err != nil {
 		t.Fatal(err)
 	}
 	wait.Within(t, readyTimeout, func() string {
@@ -82,7 +85,7 @@ func TestInstall(t *testing.T) {
 	if !chained() {
 		t.Error("the registrar's end removed the plugin from the chain")
 	}
-	if out, err := uninstall(); err != nil || readFile(t, list) != primaryList {
+	if out, err := uninstall(); err != nil || chained() || readFile(t, list) != primaryList {
 		t.Errorf("uninstall: %s, %v, list %s", out, err, readFile(t, list))
 	}
 	if _, err := os.Stat(plugin); err != nil {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/containernetworking/cni/pkg/types"
 
+	"github.com/portolan-mesh/portolan/api/cni/ownedlist"
 	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
 )
 
@@ -51,6 +52,8 @@ type Config struct {
 	SpoolDir, NetnsDir string
 	// StateDir holds the registrar's lists of the namespaces with a label or an access rule.
 	StateDir string
+	// Origin is zero unless the configuration comes from the mesh's own list.
+	Origin ownedlist.Origin
 	// Annotations of the pod. AnnotationsKnown is false if the runtime does not pass them,
 	// which is not the same as a pod without annotations.
 	Annotations      map[string]string
@@ -97,6 +100,7 @@ func Parse(stdin []byte) (Config, error) {
 	decodeField(&p, "bypassNamespaces", `a list of namespaces, default ["`+strings.Join(cniv1.DefaultBypass(), `","`)+`"]`,
 		&cfg.BypassNamespaces, func([]string) bool { return true })
 	decodeField(&p, "reportStatus", "true or false, default false", &cfg.ReportStatus, func(bool) bool { return true })
+	decodeField(&p, ownedlist.OriginKey, "what the registrar wrote, or remove the key", &cfg.Origin, func(o ownedlist.Origin) bool { return isDir(o.List) && isDir(o.Source) })
 	var runtime map[string]json.RawMessage
 	decodeField(&p, "runtimeConfig", "an object", &runtime, func(map[string]json.RawMessage) bool { return true })
 	p.parseAnnotations(&cfg, runtime[cniv1.CapabilityAnnotations])

@@ -40,12 +40,13 @@ func TestInstallByHand(t *testing.T) {
 	apptest.WriteFile(t, list, primaryList)
 	registrar.CheckRun(t, 1, bin+" has no plugin of 10-net.conflist (bridge)", install...)
 	apptest.WriteFile(t, filepath.Join(bin, "bridge"), "where the runtime has its plugins")
-	registrar.CheckRun(t, 0, list+": the plugin is in the chain", install...)
+	owned := filepath.Join(conf, "00-multus-portolan.conflist")
+	registrar.CheckRun(t, 0, owned+": the plugin is in the chain", install...)
 	out := registrar.CheckRun(t, 0, socket+": nothing listens there yet", install...)
 	if strings.Contains(out, "warning: ") {
 		t.Errorf("%s", out)
 	}
-	l, err := libcni.NetworkConfFromFile(list)
+	l, err := libcni.NetworkConfFromFile(owned)
 	if err != nil || len(l.Plugins) != 2 || l.Plugins[1].Network.Type != "portolan" || !strings.Contains(string(l.Plugins[1].Bytes), socket) {
 		t.Fatalf("list %+v, %v", l, err)
 	}
@@ -61,7 +62,7 @@ func TestInstallByHand(t *testing.T) {
 		t.Fatal(err)
 	}
 	table.Close()
-	registrar.CheckRun(t, 0, list+": entry removed", uninstall...)
+	registrar.CheckRun(t, 0, owned+": removed", uninstall...)
 	if _, err := os.Stat(filepath.Join(dir, "bpf")); !os.IsNotExist(err) {
 		t.Errorf("the BPF pins are left: %v", err)
 	}

@@ -19,9 +19,10 @@ import (
 
 // The defaults of the installer's flags.
 const (
-	DefaultConfDir  = "/etc/cni/net.d"
-	DefaultBinDir   = "/opt/cni/bin"
-	defaultConfName = "00-portolan.conflist"
+	DefaultConfDir = "/etc/cni/net.d"
+	DefaultBinDir  = "/opt/cni/bin"
+	// defaultConfName is a name that Multus ignores. On a new node, Multus may start after the registrar.
+	defaultConfName = "00-multus-portolan.conflist"
 	// installInterval is how often the chain is checked without an event.
 	installInterval = 5 * time.Second
 )
@@ -98,7 +99,7 @@ func (c *Install) AddFlags(f *pflag.FlagSet) {
 func (c *Install) AddChainFlags(f *pflag.FlagSet, confDir, binDir string) {
 	c.ChainDirs.AddFlags(f, confDir, binDir)
 	f.StringVar(&c.Source, "cni-bin-source", "", "the plugin's binary to install (default: "+installer.PluginType+" next to this binary)")
-	f.StringVar(&c.ConfName, "cni-conf-name", defaultConfName, "file name of a separate configuration list, for a primary plugin whose configuration cannot be chained in place")
+	f.StringVar(&c.ConfName, "cni-conf-name", defaultConfName, "file name of the mesh's copy of the network configuration, which must sort first; Multus ignores names that begin with 00-multus")
 	c.Bypass.AddFlag(f)
 }
 

@@ -137,8 +137,28 @@ func runtimeConf(netns *netnstest.Namespace, namespace string, annotations map[s
 	}
 }
 
-// The configuration that the installer writes works with the plugin, both in the primary plugin's list and in
-// an owned list. A pod in the mesh's namespace starts without a registrar. A pod that opts in waits, with a
+// While no installer runs, a change of the primary plugin's file fails one ADD, even in a bypassed namespace. The next one has the
+// new configuration, and still calls the plugin.
+func TestSourceChangesWithoutInstaller(t *testing.T) {
+	n, netns := newNode(t, "10-net.conflist"), netnstest.New(t)
+	netns.SetUp(t, "lo", "10.1.0.5/16", "fd01::5/64")
+	source := filepath.Join(n.conf, "10-net.conflist")
+	text, err := os.ReadFile(source)
+	if err := errors.Join(err, os.WriteFile(source, []byte(strings.Replace(string(text), `"net"`, `"changed"`, 1)), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	_, err = n.cniConfig().AddNetworkList(t.Context(), n.confList(), runtimeConf(netns, "kube-system", nil))
+	if failure, ok := errors.AsType[*types.Error](err); !ok || failure.Code != types.ErrTryAgainLater || !strings.HasPrefix(failure.Msg, source+" has changed") {
+		t.Errorf("with the old configuration: %v", err)
+	}
+	list := n.confList()
+	if _, err := n.cniConfig().AddNetworkList(t.Context(), list, runtimeConf(netns, "kube-system", nil)); err != nil || list.Name != "changed" || len(list.Plugins) != 2 {
+		t.Errorf("with %s: %v", list.Bytes, err)
+	}
+}
+
+// The configuration that the installer writes works with the plugin, for a list and for a single
+// configuration. A pod in the mesh's namespace starts without a registrar. A pod that opts in waits, with a
 // message that names the registrar's DaemonSet. After uninstalling, DEL with the old list still succeeds and
 // prints nothing.
 func TestInstalledPlugin(t *testing.T) {
