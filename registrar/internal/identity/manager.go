@@ -1,6 +1,7 @@
 package identity
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,12 +17,13 @@ import (
 )
 
 const (
-	// signTimeout limits one call to the source for a renewal. For the first certificate, the caller of
-	// Ensure sets the limit.
+	// signTimeout limits one call to the source for a renewal.
 	signTimeout = 10 * time.Second
 	// storedFallbackTimeout is how long Ensure waits for a new certificate before it falls back to a stored
 	// certificate that is still valid. This lets a registrar start while the signer is unavailable.
 	storedFallbackTimeout = 2 * time.Second
+	// firstSignTimeout limits a request to the signer that Ensure has stopped waiting for.
+	firstSignTimeout = 2 * time.Minute
 	// maxSigning limits concurrent calls to the source.
 	maxSigning = 16
 )
@@ -64,6 +66,9 @@ type Manager struct {
 	pusher  Pusher
 	out     *outbox
 	metrics metrics
+	// running is canceled by stop when Run returns.
+	running context.Context //nolint:containedctx // requests outlast their callers
+	stop    context.CancelFunc
 	// signing holds a token for each running call to the source.
 	signing chan struct{}
 	// fetching holds a token while the bundle is fetched.
@@ -104,6 +109,7 @@ func NewManager(cfg ManagerConfig) (*Manager, error) {
 		wake:     make(chan struct{}, 1),
 		entries:  map[model.Identity]*entry{},
 	}
+	m.running, m.stop = context.WithCancel(context.Background())
 	if cfg.Signer != nil {
 		m.source = signerSource{Signer: cfg.Signer, node: cfg.Node}
 	}
@@ -117,6 +123,7 @@ func NewManager(cfg ManagerConfig) (*Manager, error) {
 // Run delivers and renews SVIDs until ctx is canceled or the source fails. It returns nil after cancellation.
 // Call it once.
 func (m *Manager) Run(ctx context.Context) error {
+	defer m.stop()
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { m.out.run(ctx); return nil })
 	g.Go(func() error { m.renewLoop(ctx); return nil })
@@ -152,7 +159,7 @@ func (m *Manager) Ensure(ctx context.Context, id model.Identity) (SVID, error) {
 		return SVID{}, err
 	}
 	e, again := m.addUser(id)
-	s, ticket, err := m.obtainSVID(ctx, e)
+	s, ticket, err := m.awaitSVID(ctx, e)
 	if err == nil && again {
 		m.storeSVID(e, s)
 	}
@@ -161,9 +168,46 @@ func (m *Manager) Ensure(ctx context.Context, id model.Identity) (SVID, error) {
 	}
 	if err != nil {
 		m.Release(id)
-		return SVID{}, fmt.Errorf("certificate for %s: %w", id.SPIFFE(), err)
+		if _, ok := errors.AsType[model.Problem](err); !ok {
+			err = fmt.Errorf("no certificate for %s: %w", id.SPIFFE(), err)
+		}
+		return SVID{}, err
 	}
 	return s, nil
+}
+
+// awaitSVID is like obtainSVID, but a request to the signer outlasts ctx's deadline, and its SVID then lingers for the next call.
+// Otherwise a pod would never start while the signer needs longer than one ADD may take.
+func (m *Manager) awaitSVID(ctx context.Context, e *entry) (SVID, uint64, error) {
+	if m.cfg.Signer == nil || m.running.Err() != nil {
+		return m.obtainSVID(ctx, e)
+	}
+	type result struct {
+		svid   SVID
+		ticket uint64
+		err    error
+	}
+	done := make(chan result, 1)
+	asking, cancel := context.WithTimeout(m.running, firstSignTimeout)
+	m.addUser(e.id)
+	go func() { //nolint:contextcheck // it must outlast ctx
+		defer cancel()
+		s, ticket, err := m.obtainSVID(asking, e)
+		m.Release(e.id)
+		done <- result{s, ticket, err}
+	}()
+	select {
+	case r := <-done:
+		return r.svid, r.ticket, r.err
+	case <-ctx.Done():
+	}
+	if errors.Is(ctx.Err(), context.Canceled) {
+		cancel()
+		return SVID{}, 0, cmp.Or((<-done).err, ctx.Err())
+	}
+	return SVID{}, 0, model.Problem{
+		Cause: "the signer has not issued a certificate for " + e.id.SPIFFE(), Fix: "check that `registrar signer` (Deployment portolan-signer) runs",
+	}
 }
 
 // Release removes one user of id. After the last user, the SVID and its key are deleted from the store

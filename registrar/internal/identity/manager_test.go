@@ -80,12 +80,13 @@ func TestEnsureWhileSignerIsUnavailable(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
 		begin := time.Now()
-		if _, err := r.Ensure(ctx, id); !errors.Is(err, context.DeadlineExceeded) {
+		if _, err := r.Ensure(ctx, id); err == nil || !strings.HasPrefix(err.Error(), "the signer has not issued") {
 			t.Errorf("error %v", err)
 		}
 		if d := time.Since(begin); d != 5*time.Second {
 			t.Errorf("took %v", d)
 		}
+		time.Sleep(2 * time.Minute) // fake time, until the request is given up
 		if got := readGauge(t, reg, "portolan_identity_svids"); got != 0 {
 			t.Errorf("%v identities in use after failures", got)
 		}
@@ -367,4 +368,27 @@ func TestNewManagerRefuses(t *testing.T) {
 	if _, err := identity.NewManager(identity.ManagerConfig{Signer: rootless{}}); err == nil {
 		t.Error("no error without a log")
 	}
+}
+
+// A signer that needs longer than one caller may wait still serves the next call, with the first request.
+func TestEnsureOutlastsDeadline(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		dir, gate := t.TempDir(), make(chan struct{})
+		r := startRig(t, dir, newSigner(t, dir), func(c *identity.ManagerConfig) { c.Linger = time.Minute })
+		r.signer.set(func(f *fakeSigner) { f.gate = gate })
+		for range 2 {
+			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+			_, err := r.Ensure(ctx, testIdentity("job"))
+			if cancel(); err == nil || !strings.HasPrefix(err.Error(), "the signer has not issued a certificate for spiffe://") {
+				t.Errorf("got %v", err)
+			}
+		}
+		close(gate)
+		synctest.Wait()
+		r.mustEnsure(t, testIdentity("job"))
+		if _, asked := r.signer.callCounts(); asked != 1 {
+			t.Errorf("the signer got %d requests", asked)
+		}
+	})
 }
