@@ -42,33 +42,26 @@ type attaching struct {
 	undo []func() error
 }
 
-// isProtected reports whether the pod may have an access rule. Only the registrar can let such a pod start.
-func (a *attaching) isProtected() bool {
-	list, err := protected.Read(a.conf.StateDir)
-	if err != nil {
-		a.log.Warn("assuming that the pod has an access rule", "error", err)
+// isListed reports whether the pod was labeled, or may have had an access rule, when a registrar last ran. Only the
+// registrar can let such a pod start.
+func (a *attaching) isListed() bool {
+	withLabel, labelErr := labeled.Read(a.conf.StateDir)
+	withRule, ruleErr := protected.Read(a.conf.StateDir)
+	if err := errors.Join(labelErr, ruleErr); err != nil {
+		a.log.Warn("assuming that the pod asks for the mesh", "error", err)
+		return true
 	}
-	return err != nil || list.Covers(a.request)
-}
-
-// lookupUse returns what the pod's labels asked for when a registrar last ran.
-func (a *attaching) lookupUse() labeled.Use {
-	list, err := labeled.Read(a.conf.StateDir)
-	if err != nil {
-		a.log.Warn("assuming that the pod is not labeled", "error", err)
-	}
-	return list.Lookup(a.request)
+	return withLabel.Covers(a.request) || withRule.Covers(a.request)
 }
 
 // run attaches the pod, or leaves no trace of it. While the registrar is unavailable, a pod that joins by its
-// annotations or is protected fails, and any other starts unmeshed with a note for the registrar. Only a pod that is
-// not labeled does so without waiting.
+// annotations or is listed fails. Any other starts unmeshed immediately, with a note for the registrar.
 func (a *attaching) run(joins bool) error {
 	// Fail before changing anything, so that a pod that is already meshed is not affected.
 	if a.addressErr != nil && (joins || isAttached(a.conf, a.request.GetAttachment())) {
 		return a.addressErr
 	}
-	must := joins || a.isProtected()
+	must := joins || a.isListed()
 	meshed := false
 	defer func() { // even after a panic
 		if !meshed {
@@ -82,11 +75,7 @@ func (a *attaching) run(joins bool) error {
 		a.log.Error("starts unmeshed: the registrar does not accept the pod data", "error", err)
 		return nil
 	}
-	use := labeled.None
-	if !must {
-		use = a.lookupUse()
-	}
-	decided, err := a.attachPod(must || use != labeled.None)
+	decided, err := a.attachPod(must)
 	if err == nil {
 		meshed = decided.GetMeshed()
 		a.log.Info("attached", "meshed", meshed, "reason", decided.GetReason())
@@ -100,7 +89,7 @@ func (a *attaching) run(joins bool) error {
 	}
 	a.log.Warn("starts unmeshed: the registrar is unavailable", "error", err)
 	a.undoChanges()
-	a.leaveNote(use)
+	a.leaveNote()
 	return nil
 }
 
@@ -271,8 +260,8 @@ func (a *attaching) undoChanges() {
 }
 
 // leaveNote writes a note from which the registrar learns of a pod that started unmeshed.
-func (a *attaching) leaveNote(use labeled.Use) {
-	err := a.plugin.writeNote(a.conf.SpoolDir, &cniv1.Note{What: &cniv1.Note_Unmeshed{Unmeshed: a.request}, UsesServices: use == labeled.Services})
+func (a *attaching) leaveNote() {
+	err := a.plugin.writeNote(a.conf.SpoolDir, &cniv1.Note{What: &cniv1.Note_Unmeshed{Unmeshed: a.request}})
 	if err != nil {
 		a.log.Error("cannot write the note about an unmeshed pod", "error", err)
 	}

@@ -1,9 +1,13 @@
 package main
 
 import (
+	"maps"
 	"os"
 	"testing"
 
+	"github.com/containernetworking/cni/pkg/types"
+
+	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/api/cni/labeled"
 	"github.com/portolan-mesh/portolan/api/cni/v1/cnitest"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
@@ -40,30 +44,41 @@ func TestLabeledPodWaitsForRegistrar(t *testing.T) {
 	}
 }
 
-// If no registrar starts, every pod without a rule starts unmeshed. Its note says whether it asked for Services.
+// If no registrar starts, a labeled pod fails with code 11 and leaves nothing. Any other pod starts unmeshed, with a note.
 func TestLabeledPodWithoutRegistrar(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
-		file         string
-		usesServices bool
+		file, services string
+		waits          bool
 	}{
-		"Services":            {`{"shop": "services"}`, true},
-		"its own label":       {`{"shop/web-0": "services"}`, true},
-		"mesh hostnames":      {`{"shop": "hostnames"}`, false},
-		"it opts out":         {`{"shop": "services", "shop/web-0": ""}`, false},
-		"another namespace":   {`{"blog": "services"}`, false},
-		"the file is damaged": {`{"shop": "serv`, false},
+		"Services":                  {file: `{"shop": "services"}`, waits: true},
+		"its own label":             {file: `{"shop/web-0": "services"}`, waits: true},
+		"its own annotation":        {file: `{}`, services: "true", waits: true},
+		"mesh hostnames":            {file: `{"shop": "hostnames"}`, services: "false", waits: true},
+		"the file is damaged":       {file: `{"shop": "serv`, waits: true},
+		"it opts out by annotation": {file: `{"shop": "services"}`, services: "false"},
+		"it opts out by label":      {file: `{"shop": "services", "shop/web-0": ""}`},
+		"another namespace":         {file: `{"blog": "services"}`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			n := newNodeWithout(t)
+			n, pod, annotations := newNodeWithout(t), newPod(t), maps.Clone(plain)
+			if tt.services != "" {
+				annotations[annotation.KeyServices] = tt.services
+			}
 			n.shortenTimeout()
 			n.writeLabeled(tt.file)
-			n.mustAdd("c1", plain)
-			n.wantFiles(n.netnsDir)
-			if note := n.readNote(n.spoolDir, "c1-eth0.unmeshed.json"); note.GetUsesServices() != tt.usesServices {
-				t.Errorf("the note is %v", note)
+			_, err := n.add(sandboxOf("c1", pod.Path, annotations))
+			if tt.waits {
+				wantCode(t, err, types.ErrTryAgainLater, "registrar is unavailable")
+				n.wantNothing(pod)
+				return
 			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			n.wantFiles(n.netnsDir)
+			n.wantFiles(n.spoolDir, "c1-eth0.unmeshed.json")
 		})
 	}
 }

@@ -1,8 +1,7 @@
 // Package labeled reads and encodes the file that lists the namespaces and pods whose labels ask for the mesh.
 //
 // After a reboot, pods can start before the registrar. The plugin sees no labels and cannot ask the Kubernetes API, so
-// the registrar keeps this file in its state directory. Unlike the pods of package protected, these pods wait only
-// until the plugin's timeout, and then start outside the mesh.
+// the registrar keeps this file in its state directory. The listed pods wait for the registrar.
 package labeled
 
 import (
@@ -30,9 +29,9 @@ type Use string
 const (
 	// None means that the pod stays outside the mesh.
 	None Use = ""
-	// Hostnames means that the pod joins only by aether.io/managed.
+	// Hostnames means that the pod joins by aether.io/managed, whatever its aether.io/services.
 	Hostnames Use = "hostnames"
-	// Services means that the pod joins by aether.io/services, with or without a mesh hostname.
+	// Services means that the pod joins only by aether.io/services.
 	Services Use = "services"
 )
 
@@ -49,7 +48,8 @@ func (l List) Encode() ([]byte, error) {
 	return append(text, '\n'), err
 }
 
-// Read returns the list in a state directory. A missing file is an empty list.
+// Read returns the list in a state directory. A missing file is an empty list. After an error, the caller must assume
+// that every pod is labeled.
 func Read(stateDir string) (List, error) {
 	// O_NONBLOCK keeps a FIFO from blocking the plugin.
 	f, err := os.OpenFile(Path(stateDir), os.O_RDONLY|unix.O_NONBLOCK, 0)
@@ -67,23 +67,17 @@ func Read(stateDir string) (List, error) {
 	return list, nil
 }
 
-// Lookup returns the use of an ADD's pod. The runtime's copy of the annotation aether.io/services takes precedence,
-// because the pod may be newer than the list.
-func (l List) Lookup(req *cniv1.AddRequest) Use {
+// Covers reports whether the pod of an ADD asks for the mesh by a label or by the annotation aether.io/services. The
+// runtime's copy of that annotation takes precedence, because the pod may be newer than the list.
+func (l List) Covers(req *cniv1.AddRequest) bool {
 	namespace, name := req.GetCniArgs()[cniv1.ArgNamespace], req.GetCniArgs()[cniv1.ArgName]
 	use, ok := l[namespace+"/"+name]
 	if !ok {
 		use = l[namespace]
 	}
-	value, ok := req.GetAnnotations()[annotation.KeyServices]
-	if !ok {
-		return use
+	optIn, err := annotation.ParseServices(req.GetAnnotations()[annotation.KeyServices])
+	if err != nil { // the annotation is missing or invalid
+		return use != None
 	}
-	if optIn, err := annotation.ParseServices(value); err == nil && optIn == annotation.Joined {
-		return Services
-	}
-	if use == Services {
-		return None
-	}
-	return use
+	return optIn == annotation.Joined || use == Hostnames
 }

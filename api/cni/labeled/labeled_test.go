@@ -11,28 +11,29 @@ import (
 )
 
 // A pod's annotation overrides its entry, and its entry overrides its namespace's.
-func TestLookup(t *testing.T) {
+func TestCovers(t *testing.T) {
 	t.Parallel()
 	list := labeled.List{"shop": labeled.Services, "shop/db": labeled.None, "blog": labeled.Hostnames, "jobs/mailer": labeled.Services}
 	for _, tt := range []struct {
 		namespace, name, annotation string
-		want                        labeled.Use
+		want                        bool
 	}{
-		{"shop", "web", "", labeled.Services},
-		{"shop", "db", "", labeled.None},
-		{"shop", "web", "false", labeled.None},
-		{"shop", "web", "maybe", labeled.None},
-		{"blog", "web", "false", labeled.Hostnames},
-		{"jobs", "mailer", "", labeled.Services},
-		{"jobs", "backup", "", labeled.None},
-		{"jobs", "backup", "true", labeled.Services},
+		{"shop", "web", "", true},
+		{"shop", "db", "", false},
+		{"shop", "web", "false", false},
+		{"shop", "web", "maybe", true},
+		{"blog", "web", "false", true},
+		{"jobs", "mailer", "", true},
+		{"jobs", "backup", "", false},
+		{"jobs", "backup", "maybe", false},
+		{"jobs", "backup", "true", true},
 	} {
 		req := &cniv1.AddRequest{CniArgs: map[string]string{cniv1.ArgNamespace: tt.namespace, cniv1.ArgName: tt.name}}
 		if tt.annotation != "" {
 			req.Annotations = map[string]string{annotation.KeyServices: tt.annotation}
 		}
-		if got := list.Lookup(req); got != tt.want {
-			t.Errorf("%+v: got %q", tt, got)
+		if got := list.Covers(req); got != tt.want {
+			t.Errorf("%+v: got %t", tt, got)
 		}
 	}
 }

@@ -1,8 +1,7 @@
 // Package protected reads and encodes the file that lists the namespaces and pods with an access rule.
 //
-// A pod that joins the mesh by a label normally starts outside the mesh while the registrar is unavailable, as it is
-// after every reboot. A pod with an access rule must wait instead. The plugin cannot ask the Kubernetes API, so the
-// registrar keeps this file in its state directory.
+// Such a pod waits for the registrar, even if no label that the plugin knows of asks for the mesh. The plugin cannot ask
+// the Kubernetes API, so the registrar keeps this file in its state directory.
 package protected
 
 import (

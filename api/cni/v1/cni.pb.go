@@ -1075,10 +1075,7 @@ type Note struct {
 	//	*Note_Attached
 	//	*Note_Unmeshed
 	//	*Note_Deleted
-	What isNote_What `protobuf_oneof:"what"`
-	// uses_services is true if an unmeshed pod already asked for aether.io/services when it started. The registrar then
-	// resets its plaintext connections to the mesh when it joins.
-	UsesServices  bool `protobuf:"varint,5,opt,name=uses_services,json=usesServices,proto3" json:"uses_services,omitempty"`
+	What          isNote_What `protobuf_oneof:"what"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1152,13 +1149,6 @@ func (x *Note) GetDeleted() *DelRequest {
 		}
 	}
 	return nil
-}
-
-func (x *Note) GetUsesServices() bool {
-	if x != nil {
-		return x.UsesServices
-	}
-	return false
 }
 
 type isNote_What interface {
@@ -1279,15 +1269,14 @@ const file_cni_v1_cni_proto_rawDesc = "" +
 	"\x0eStatusResponse\x12\x14\n" +
 	"\x05ready\x18\x01 \x01(\bR\x05ready\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x18\n" +
-	"\alimited\x18\x03 \x01(\bR\alimited\"\x81\x02\n" +
+	"\alimited\x18\x03 \x01(\bR\alimited\"\xf1\x01\n" +
 	"\x04Note\x12\x1d\n" +
 	"\n" +
 	"unix_nanos\x18\x01 \x01(\x03R\tunixNanos\x129\n" +
 	"\battached\x18\x02 \x01(\v2\x1b.portolan.cni.v1.AddRequestH\x00R\battached\x129\n" +
 	"\bunmeshed\x18\x03 \x01(\v2\x1b.portolan.cni.v1.AddRequestH\x00R\bunmeshed\x127\n" +
-	"\adeleted\x18\x04 \x01(\v2\x1b.portolan.cni.v1.DelRequestH\x00R\adeleted\x12#\n" +
-	"\ruses_services\x18\x05 \x01(\bR\fusesServicesB\x06\n" +
-	"\x04what2\xbb\x03\n" +
+	"\adeleted\x18\x04 \x01(\v2\x1b.portolan.cni.v1.DelRequestH\x00R\adeletedB\x06\n" +
+	"\x04whatJ\x04\b\x05\x10\x06R\ruses_services2\xbb\x03\n" +
 	"\x10RegistrarService\x12B\n" +
 	"\x03Add\x12\x1b.portolan.cni.v1.AddRequest\x1a\x1c.portolan.cni.v1.AddResponse0\x01\x12@\n" +
 	"\x03Del\x12\x1b.portolan.cni.v1.DelRequest\x1a\x1c.portolan.cni.v1.DelResponse\x12O\n" +

@@ -43,11 +43,10 @@ type RegistrarServiceClient interface {
 	// the kernel lists them as open. The plugin therefore programs the capture while the registrar waits for
 	// that confirmation.
 	//
-	// Status codes: InvalidArgument = bad annotation or argument (CNI 102 or 7), Unavailable and
-	// DeadlineExceeded = listeners not confirmed in time (CNI 11), FailedPrecondition = a retry would fail too
-	// (CNI 103), Unimplemented = a kernel feature is missing (CNI 104). Aborted is like Unavailable for a pod with
-	// an access rule, which must not start outside the mesh (CNI 11). After an error the registrar keeps no state
-	// for the attachment.
+	// Status codes: InvalidArgument = bad annotation or argument (CNI 102 or 7), Aborted = the pod asks for the mesh
+	// and cannot join it yet (CNI 11), FailedPrecondition = a retry would fail too (CNI 103), Unimplemented = a kernel
+	// feature is missing (CNI 104). After any other code, a pod that is not known to ask for the mesh starts without
+	// it. After an error the registrar keeps no state for the attachment.
 	Add(ctx context.Context, in *AddRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[AddResponse], error)
 	// Del detaches a pod. It succeeds for an unknown attachment.
 	Del(ctx context.Context, in *DelRequest, opts ...grpc.CallOption) (*DelResponse, error)
@@ -152,11 +151,10 @@ type RegistrarServiceServer interface {
 	// the kernel lists them as open. The plugin therefore programs the capture while the registrar waits for
 	// that confirmation.
 	//
-	// Status codes: InvalidArgument = bad annotation or argument (CNI 102 or 7), Unavailable and
-	// DeadlineExceeded = listeners not confirmed in time (CNI 11), FailedPrecondition = a retry would fail too
-	// (CNI 103), Unimplemented = a kernel feature is missing (CNI 104). Aborted is like Unavailable for a pod with
-	// an access rule, which must not start outside the mesh (CNI 11). After an error the registrar keeps no state
-	// for the attachment.
+	// Status codes: InvalidArgument = bad annotation or argument (CNI 102 or 7), Aborted = the pod asks for the mesh
+	// and cannot join it yet (CNI 11), FailedPrecondition = a retry would fail too (CNI 103), Unimplemented = a kernel
+	// feature is missing (CNI 104). After any other code, a pod that is not known to ask for the mesh starts without
+	// it. After an error the registrar keeps no state for the attachment.
 	Add(*AddRequest, grpc.ServerStreamingServer[AddResponse]) error
 	// Del detaches a pod. It succeeds for an unknown attachment.
 	Del(context.Context, *DelRequest) (*DelResponse, error)

@@ -87,6 +87,8 @@ type SliceEndpoint struct {
 	// Meshed is set if the pod's last known record had ServicesKey, so that the pod gets no plaintext if the record
 	// disappears. It does not come from the API object; the registrar sets it.
 	Meshed bool `json:",omitempty"`
+	// Unconfirmed is set for a new pod of a labeled namespace until the registrar knows whether it has a record.
+	Unconfirmed bool `json:"-"`
 	// ServingSince is when this node saw Serving become true, in Unix milliseconds, or 0. The registrar sets it too.
 	ServingSince int64 `json:",omitempty"`
 }

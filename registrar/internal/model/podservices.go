@@ -41,10 +41,16 @@ type PodServices struct {
 	// AcceptsAffinity allows AffinityKey in the pod's record. A pod whose stored data lacks it gets it once Envoy has
 	// confirmed its new listeners.
 	AcceptsAffinity bool `json:",omitempty"`
+	// FromStart is set if the pod has been ServicesOn since before its containers started; see FromStartKey.
+	FromStart bool `json:",omitempty"`
 	// Exported is set once the pod has been an endpoint of an exported Service. Its packet filter then exempts port.MeshInbound,
 	// which the application could use in other pods. It stays set, because the peers' connections must drain.
 	Exported bool `json:",omitempty"`
 }
+
+// FromStartKey marks the record of a pod with PodServices.FromStart. No connection to such a pod is older than its label, so a
+// node that receives the record late resets its pods' plaintext connections to it.
+const FromStartKey = "aether.io/from-start"
 
 // ListInboundPorts returns the ports of the pod's inbound listeners for Kubernetes Services, in ascending order.
 func (s PodServices) ListInboundPorts() (ports []uint16) {

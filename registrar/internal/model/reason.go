@@ -3,7 +3,7 @@ package model
 // The reasons of problems. They are also the reasons of the Kubernetes events. `make generate` copies the first paragraph of
 // each comment to docs/reference/events.md.
 const (
-	// ReasonUnmeshed means that the pod is configured for Kubernetes Services or for the mesh, but does not use it.
+	// ReasonUnmeshed means that the pod is configured for Kubernetes Services or for the mesh, but does not use it, or cannot start.
 	ReasonUnmeshed = "NotMeshed"
 	// ReasonTargetClosed means that the pod is Ready and uses the mesh for Services, but nothing listens on a Service's
 	// `targetPort`. The event is recorded after a minute.
@@ -37,8 +37,8 @@ const (
 	ReasonInvalidAccess = "InvalidAccessRule"
 	// ReasonNotEnforced means that the pod has an access rule that is not enforced.
 	ReasonNotEnforced = "AccessRuleNotEnforced"
-	// ReasonRuleRefused means that the pod cannot start, because its rule exceeds the memory for rules. The reason appears only
-	// in `status` and `check`. See docs/reference/access-rules.md#memory-for-rules.
+	// ReasonRuleRefused means that the pod cannot start, because its rule exceeds the memory for rules. See
+	// docs/reference/access-rules.md#memory-for-rules.
 	ReasonRuleRefused = "AccessRuleRefused"
 	// ReasonLimitsRefused means that the pod's rate limits exceed the memory for rules, so they and its faults have no effect.
 	// See docs/reference/access-rules.md#memory-for-rules.

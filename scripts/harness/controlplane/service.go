@@ -1,6 +1,7 @@
 package controlplane
 
 import (
+	"cmp"
 	"net/netip"
 	"strings"
 	"testing"
@@ -75,6 +76,8 @@ type Endpoint struct {
 	Spec                 node.PodSpec
 	IPs                  []netip.Addr
 	Unready, Terminating bool
+	// Node is the sandbox's node by default.
+	Node string
 }
 
 // ListEndpoints is like SetEndpoints, for pods in any state.
@@ -110,7 +113,7 @@ func (s *Service) buildSlice(family corev1.IPFamily, pods []Endpoint) *discovery
 			slice.Endpoints = append(slice.Endpoints, discoveryv1.Endpoint{
 				Addresses:  []string{ip.String()},
 				Conditions: discoveryv1.EndpointConditions{Ready: new(!p.Unready && !p.Terminating), Serving: new(!p.Unready), Terminating: &p.Terminating},
-				NodeName:   new(sandbox.Hostname),
+				NodeName:   new(cmp.Or(p.Node, sandbox.Hostname)),
 				TargetRef:  &corev1.ObjectReference{Kind: "Pod", Namespace: p.Spec.Namespace, Name: p.Spec.Name, UID: types.UID(p.Spec.UID)},
 			})
 		}

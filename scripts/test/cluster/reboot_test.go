@@ -2,7 +2,9 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -24,6 +26,7 @@ const rebooted = 2
 func TestReboot(t *testing.T) {
 	r := startReboot(t, "reboot")
 	list := r.removeList(t)
+	r.awaitUnchained(t)
 	r.setPower(t, "reboot")
 	wait.Within(t, waitTimeout, func() string {
 		if now, err := r.listAttachments(t.Context()); err != nil || len(now) > 0 {
@@ -44,32 +47,111 @@ func TestReboot(t *testing.T) {
 	r.awaitRecovered(t)
 }
 
-// After a power cut of node2, the network plugin starts before the mesh, with a configuration
-// without the mesh's entry, so the pods start outside the mesh. When the registrar starts it
-// adopts them without a restart, and removes the attachments from before the power cut, for
-// which there was no DEL.
-func TestRebootBeforeTheMesh(t *testing.T) {
-	r := startReboot(t, "rebootalone")
-	t.Cleanup(func() { // the next test needs the registrars
-		if _, err := r.kubectlInput(context.WithoutCancel(t.Context()), "", "-n", meshNamespace, "patch", "daemonset/portolan-registrar", "--patch", startRegistrars); err != nil {
-			t.Error(err)
-		}
-	})
-	before := r.listContainers(t, r.namespace)
-	r.kubectl(t, "-n", meshNamespace, "patch", "daemonset/portolan-registrar", "--patch", stopRegistrars)
-	r.awaitPods(t, meshNamespace, registrars, 0)
-	r.removeList(t).writePlain(t)
+// After a power cut of node2, the network plugin starts before the mesh, and writes a changed configuration. Pods outside the mesh
+// start with that configuration. Labeled and annotated pods wait until the registrar runs.
+func TestRebootWaitsForTheMesh(t *testing.T) {
+	r := startReboot(t, "rebootwait")
+	const optOut = `{aether.io/services: "false"}`
+	labeled := r.echo.namespace
+	r.apply(t, labeled, onNode(strings.Replace(serverPod("registry", "8080"), `{endpoint.aether.io/ports: "8080"}`, optOut, 1), rebooted))
+	r.awaitPods(t, labeled, "app=registry", 1)
+	before := r.listContainers(t, labeled)
+	resume := r.stopRegistrars(t)
+	list := r.removeList(t)
+	replaceFile(t, list.path, strings.Replace(list.original, `"hairpinMode":true`, `"hairpinMode":true,"mtu":1400`, 1))
 	r.setPower(t, "reboot")
-	// The API server has the state from before the power cut until the kubelet updates it.
+	wait.Within(t, waitTimeout, func() string {
+		if r.listContainers(t, labeled)["registry"] == before["registry"] {
+			return "the pod that opts out has not started again"
+		}
+		return ""
+	})
+	for _, namespace := range []string{labeled, r.namespace} {
+		wait.Within(t, waitTimeout, func() string {
+			if events := r.kubectl(t, "-n", namespace, "get", "events", "--field-selector=reason=FailedCreatePodSandBox"); !strings.Contains(events, "registrar is unavailable") {
+				return "no pod waits: " + events
+			}
+			return ""
+		})
+	}
+	node := fmt.Sprintf("node%d", rebooted)
+	const servers = `for n in /run/netns/*; do [ -z "$(nsenter --net="$n" ss -Htln sport 8080)" ] || nsenter --net="$n" ip -o link show eth0; done`
+	if out := r.inNode(t, node, "sh", "-c", servers); strings.Count(out, "eth0") != 1 || !strings.Contains(out, "mtu 1400") {
+		t.Errorf("the interfaces of the servers that run without a registrar are %q, want only the registry's, with the new MTU", out)
+	}
+	logChecked(t, "without a registrar, only the pod that opts out has started on %s, with the changed configuration", node)
+	resume()
+	r.awaitRecovered(t)
+}
+
+// After a power cut of all nodes, no mesh pod can start before the signer, which is a pod itself.
+func TestRebootOfAllNodes(t *testing.T) {
+	r := startReboot(t, "coldstart")
+	switchAll := func(command string) {
+		for node := 1; node <= nodes; node++ {
+			if err := r.lab.Run(context.WithoutCancel(t.Context()), r.lab.Script(), command, fmt.Sprint(node)); err != nil {
+				t.Error(err)
+			}
+		}
+	}
+	before := r.listContainers(t, r.namespace)
+	switchAll("off")
+	// As if the certificates had expired meanwhile.
+	stored, err := filepath.Glob(filepath.Join(r.lab.Dir, "node*/var/lib/portolan/ca"))
+	for _, dir := range stored {
+		err = errors.Join(err, os.RemoveAll(dir))
+	}
+	if err != nil || len(stored) != nodes {
+		t.Errorf("removed the certificates in %v (%v)", stored, err)
+	}
+	switchAll("on")
+	r.awaitRestarted(t, before, slices.Collect(maps.Keys(before)))
+	r.awaitRecovered(t)
+}
+
+// awaitRestarted waits until pods have other containers than before. The API server has the state from before a power cut until
+// the kubelet updates it.
+func (r *reboot) awaitRestarted(t *testing.T, before map[string]string, pods []string) {
+	t.Helper()
 	wait.Within(t, waitTimeout, func() string {
 		now := r.listContainers(t, r.namespace)
-		for pod := range r.old {
+		for _, pod := range pods {
 			if now[pod] == before[pod] {
 				return pod + " has not started again"
 			}
 		}
 		return ""
 	})
+}
+
+// stopRegistrars stops all registrars until resume is called, or the test ends.
+func (r *reboot) stopRegistrars(t *testing.T) (resume func()) {
+	t.Helper()
+	t.Cleanup(func() { // the next test needs the registrars
+		if _, err := r.kubectlInput(context.WithoutCancel(t.Context()), "", "-n", meshNamespace, "patch", "daemonset/portolan-registrar", "--patch", startRegistrars); err != nil {
+			t.Error(err)
+		}
+	})
+	r.kubectl(t, "-n", meshNamespace, "patch", "daemonset/portolan-registrar", "--patch", stopRegistrars)
+	r.awaitPods(t, meshNamespace, registrars, 0)
+	return func() {
+		r.kubectl(t, "-n", meshNamespace, "patch", "daemonset/portolan-registrar", "--patch", startRegistrars)
+		r.awaitPods(t, meshNamespace, registrars, nodes)
+	}
+}
+
+// A power cut of node2 loses the mesh's list, as on a node whose /etc is in memory, so the pods start outside the mesh. When the
+// registrar starts, it adopts them without a restart, and removes the attachments from before the power cut, for which there
+// was no DEL.
+func TestRebootBeforeTheMesh(t *testing.T) {
+	r := startReboot(t, "rebootalone")
+	before := r.listContainers(t, r.namespace)
+	resume := r.stopRegistrars(t)
+	if err := os.Remove(filepath.Join(r.confDir(), "00-multus-portolan.conflist")); err != nil {
+		t.Fatal(err)
+	}
+	r.setPower(t, "reboot")
+	r.awaitRestarted(t, before, slices.Collect(maps.Keys(r.old)))
 	r.awaitReady(t)
 	const captures = `for n in /run/netns/*; do nsenter --net="$n" nft list tables; done | grep portolan; true`
 	if out := r.inNode(t, fmt.Sprintf("node%d", rebooted), "sh", "-c", captures); out != "" {
@@ -77,8 +159,7 @@ func TestRebootBeforeTheMesh(t *testing.T) {
 	}
 	running := r.listContainers(t, r.namespace)
 	logChecked(t, "without a registrar %d pods of node%d have started outside the mesh", len(r.old), rebooted)
-	r.kubectl(t, "-n", meshNamespace, "patch", "daemonset/portolan-registrar", "--patch", startRegistrars)
-	r.awaitPods(t, meshNamespace, registrars, nodes)
+	resume()
 	r.awaitRecovered(t)
 	if now := r.listContainers(t, r.namespace); !equalMaps(running, now) {
 		t.Errorf("containers were %v, are %v after the registrars' start", running, now)
@@ -165,7 +246,7 @@ type networkList struct{ path, original string }
 // removeList removes the node's network configuration until the test ends.
 func (r *reboot) removeList(t *testing.T) networkList {
 	t.Helper()
-	l := networkList{path: filepath.Join(r.lab.Dir, fmt.Sprintf("node%d/etc/cni/net.d", rebooted), primaryFile)}
+	l := networkList{path: filepath.Join(r.confDir(), primaryFile)}
 	original, err := os.ReadFile(l.path)
 	if err != nil {
 		t.Fatal(err)
@@ -174,18 +255,24 @@ func (r *reboot) removeList(t *testing.T) networkList {
 	if err := os.Remove(l.path); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() {
-		if _, err := os.Stat(l.path); err != nil {
-			l.writePlain(t)
-		}
-	})
+	t.Cleanup(func() { l.writePlain(t) })
 	return l
 }
 
-// writePlain writes the configuration without the mesh's entry, as the network plugin does.
+// writePlain writes the configuration, as the network plugin does.
 func (l networkList) writePlain(t *testing.T) {
 	t.Helper()
-	replaceFile(t, l.path, withoutEntry(t, l.original))
+	replaceFile(t, l.path, l.original)
+}
+
+func (r *reboot) confDir() string {
+	return filepath.Join(r.lab.Dir, fmt.Sprintf("node%d/etc/cni/net.d", rebooted))
+}
+
+// awaitUnchained waits until the registrar has removed its copy of a configuration that is gone.
+func (r *reboot) awaitUnchained(t *testing.T) {
+	t.Helper()
+	wait.Until(t, "the mesh's list is removed", func() bool { return !isChained(t, r.confDir()) })
 }
 
 // awaitRecovered waits until the node has new attachments of its pods and no others, and

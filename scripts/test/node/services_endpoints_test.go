@@ -271,6 +271,7 @@ func (c *cluster) createRemoteRecord(t *testing.T, like, p *node.Pod, usesMesh b
 		}
 	}
 	record.Name, record.Namespace = p.Spec.Name, shop
+	record.Labels = map[string]string{endpointv1alpha1.LabelNode: "node2"}
 	record.OwnerReferences = []metav1.OwnerReference{{APIVersion: "v1", Kind: "Pod", Name: p.Spec.Name, UID: types.UID(p.Spec.UID)}}
 	spec := &record.Spec
 	spec.UID, spec.ContainerID, spec.NodeName, spec.PodName, spec.PodUID = p.ContainerID+"-eth0", p.ContainerID, "node2", p.Spec.Name, p.Spec.UID

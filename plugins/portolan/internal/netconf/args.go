@@ -52,7 +52,7 @@ type Decision uint8
 // The decisions. The zero value is Ask.
 const (
 	// Ask leaves the decision to the registrar. If the registrar is unavailable, the pod starts unmeshed
-	// unless it has an access rule. A labeled pod first waits for the registrar.
+	// unless it is labeled or has an access rule.
 	Ask Decision = iota
 	// Join is for a pod that opts in by its own annotations: it starts meshed or not at
 	// all.

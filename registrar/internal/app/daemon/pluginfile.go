@@ -9,21 +9,75 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/portolan-mesh/portolan/api/cni/labeled"
+	"github.com/portolan-mesh/portolan/api/cni/protected"
+	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
 	"github.com/portolan-mesh/portolan/registrar/internal/host/atomicfile"
 )
 
+// pluginLists are the files from which the plugin learns which pods must wait for the registrar.
+type pluginLists struct {
+	labeled   pluginFile[labeled.List]
+	protected pluginFile[protected.List]
+}
+
+func newPluginLists(stateDir string, retryInterval time.Duration, log *slog.Logger) *pluginLists {
+	return &pluginLists{
+		labeled: pluginFile[labeled.List]{
+			path: labeled.Path(stateDir), read: func() (labeled.List, error) { return labeled.Read(stateDir) },
+			isEmpty: func(l labeled.List) bool { return len(l) == 0 }, retryInterval: retryInterval, log: log,
+		},
+		protected: pluginFile[protected.List]{
+			path: protected.Path(stateDir), read: func() (protected.List, error) { return protected.Read(stateDir) },
+			isEmpty: func(l protected.List) bool { return len(l) == 0 }, retryInterval: retryInterval, log: log,
+		},
+	}
+}
+
+// run keeps the files up to date until ctx is canceled. Without Kubernetes, c is nil, and the plugin sees everything in each
+// pod's annotations.
+func (l *pluginLists) run(ctx context.Context, c *cluster) {
+	watchLabeled := func(_ context.Context, fn func(labeled.List)) { fn(nil) }
+	watchProtected := func(_ context.Context, fn func(protected.List)) { fn(nil) }
+	if c != nil {
+		watchLabeled, watchProtected = c.source.WatchLabeled, c.source.WatchProtected
+	}
+	var running sync.WaitGroup
+	running.Go(func() { l.labeled.run(ctx, watchLabeled) })
+	running.Go(func() { l.protected.run(ctx, watchProtected) })
+	running.Wait()
+}
+
+// covers implements attach.Config.IsListed.
+func (l *pluginLists) covers(req *cniv1.AddRequest) bool {
+	return l.labeled.covers(req) || l.protected.covers(req)
+}
+
 // pluginList is the content of a pluginFile.
-type pluginList interface{ Encode() ([]byte, error) }
+type pluginList interface {
+	Encode() ([]byte, error)
+	Covers(*cniv1.AddRequest) bool
+}
 
 // pluginFile keeps a file up to date that the plugin reads while no registrar runs.
 type pluginFile[L pluginList] struct {
 	path string
+	read func() (L, error)
 	// isEmpty selects the lists for which the file is removed.
 	isEmpty       func(L) bool
 	retryInterval time.Duration
 	log           *slog.Logger
 	// current is nil until the Kubernetes API has listed the namespaces and this node's pods.
 	current atomic.Pointer[L]
+}
+
+// covers uses the previous process's file until the current list is known.
+func (p *pluginFile[L]) covers(req *cniv1.AddRequest) bool {
+	if list := p.current.Load(); list != nil {
+		return (*list).Covers(req)
+	}
+	list, err := p.read()
+	return err != nil || list.Covers(req)
 }
 
 // run writes each list that watch delivers, until ctx is canceled. It repeats a failed write.

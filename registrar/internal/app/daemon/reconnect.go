@@ -3,6 +3,8 @@ package daemon
 import (
 	"cmp"
 	"net/http"
+	"net/netip"
+	"time"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/app/process"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/bypass"
@@ -15,6 +17,25 @@ func (d *daemon) newBypassFinder() bypass.Finder {
 		f.LookupWorkload = d.cluster.source.Known
 	}
 	return f
+}
+
+// latePlaintext implements attach.Plaintext.
+type latePlaintext struct {
+	bypass.Finder
+	daemon *daemon
+}
+
+// InstalledAt implements attach.Plaintext. Without a DaemonSet, the mesh counts as older than every pod.
+func (p latePlaintext) InstalledAt() (time.Time, bool) {
+	if p.daemon.removal == nil {
+		return time.Time{}, true
+	}
+	return p.daemon.removal.CreatedAt()
+}
+
+// TakeNewDestinations implements attach.Plaintext.
+func (p latePlaintext) TakeNewDestinations() map[netip.AddrPort]time.Time {
+	return p.daemon.publisher.Kube().TakeNewDestinations()
 }
 
 func (d *daemon) handleReconnect(w http.ResponseWriter, r *http.Request) {

@@ -1,6 +1,8 @@
 package daemon
 
 import (
+	"context"
+
 	kubeclient "github.com/portolan-mesh/portolan/registrar/internal/kube/client"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/registry"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/registry/embedded"
@@ -17,6 +19,8 @@ const (
 // backend is the part of a registry that the daemon uses.
 type backend interface {
 	registry.Backend
+	// AwaitStored waits until other nodes can read a record that was published.
+	AwaitStored(ctx context.Context, uid string) error
 	// Health returns the registry's current problem and its fix, or nil if the registry is healthy.
 	Health() error
 	Stats() embedded.Stats

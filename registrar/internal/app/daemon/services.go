@@ -24,6 +24,9 @@ func (d *daemon) buildKubeConfig() kube.Options {
 		cfg.Source = servicesource.New(servicesource.Config{Client: d.cluster.client, Leaving: d.isUninstalling, Log: log})
 		cfg.Store = servicesource.NewStore(d.db, log)
 	}
+	if records, ok := d.backend.(kube.Records); ok {
+		cfg.Records = records
+	}
 	return cfg
 }
 

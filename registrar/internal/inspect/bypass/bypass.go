@@ -44,16 +44,29 @@ func (f Finder) List(s Selector) status.BypassReport {
 // Reset resets the connections of the selected pods, and returns them.
 func (f Finder) Reset(s Selector) status.BypassReport { return f.visitPods(s, inbound.ResetUncaptured) }
 
-// ResetPod resets the connections of one pod, and returns their number. It needs only LookupAddress and ListConnections.
-func (f Finder) ResetPod(p model.Pod) (int, error) {
+// ResetOutgoing resets one pod's connections to the selected addresses, and returns their number. It needs only LookupAddress and
+// ListConnections.
+func (f Finder) ResetOutgoing(p model.Pod, selects func(netip.AddrPort) bool) (int, error) {
 	if p.Services.State != model.ServicesOn {
 		return 0, nil
 	}
-	found, _, err := f.findConnections(p)
+	found, _, err := f.findConnections(p, selects)
 	if len(found) == 0 {
 		return 0, err
 	}
 	return len(found), inbound.ResetUncaptured(p.Netns, found)
+}
+
+// ResetIncoming is like ResetOutgoing for the plaintext connections that the pod has accepted from pods of the mesh. Their own
+// nodes cannot tell which connections to a ClusterIP lead to this pod.
+func (f Finder) ResetIncoming(p model.Pod) (int, error) {
+	if p.Services.State != model.ServicesOn {
+		return 0, nil
+	}
+	return inbound.Filter{MeshPorts: append(p.Services.ListInboundPorts(), port.MeshInbound)}.ResetFrom(p.Netns, func(client netip.Addr) bool {
+		view, ok := f.LookupAddress(client)
+		return ok && view.Service == nil
+	})
 }
 
 func (f Finder) visitPods(s Selector, visit func(netns string, found []connection.Open) error) (report status.BypassReport) {
@@ -66,7 +79,7 @@ func (f Finder) visitPods(s Selector, visit func(netns string, found []connectio
 		if !slices.Contains([]string{"", workload, "pod/" + p.Name}, s.Client) {
 			continue
 		}
-		found, targets, err := f.findConnections(p)
+		found, targets, err := f.findConnections(p, func(netip.AddrPort) bool { return true })
 		if len(found) > 0 {
 			err = visit(p.Netns, found)
 		}
@@ -83,11 +96,11 @@ func (f Finder) visitPods(s Selector, visit func(netns string, found []connectio
 	return report
 }
 
-// findConnections returns a pod's connections, and their targets in the order of their addresses.
-func (f Finder) findConnections(p model.Pod) (found []connection.Open, targets []status.Bypass, err error) {
+// findConnections returns a pod's connections to the selected addresses, and their targets in the order of their addresses.
+func (f Finder) findConnections(p model.Pod, selects func(netip.AddrPort) bool) (found []connection.Open, targets []status.Bypass, err error) {
 	carried := map[netip.AddrPort]*status.Bypass{}
 	found, err = inbound.ListUncaptured(f.ListConnections, p.Netns, func(to netip.AddrPort) bool {
-		if _, ok := carried[to]; !ok {
+		if _, ok := carried[to]; !ok && selects(to) {
 			carried[to] = f.describeTarget(p, to)
 		}
 		return carried[to] != nil

@@ -195,6 +195,8 @@ func convertKubeEndpoint(e services.EndpointView) explain.KubeEndpoint {
 		out.Withheld = fmt.Sprintf("nothing listens on port %d at its address: check the Service's targetPort and the application", e.Target.Port())
 	case e.State == services.RecordLost:
 		out.Withheld, out.Lost = "its ServiceEndpoint is missing: if the pod still runs, check the registrar on its node", e.Ready
+	case e.State == services.Unconfirmed:
+		out.Withheld = "the API server has not confirmed whether the new pod uses the mesh: run kubectl portolan check"
 	case e.State == services.AddressTaken:
 		out.Withheld = "another pod has the same IP address: delete the pod that is no longer running"
 	case e.State == services.MutualTLS && !e.MayBeClosed:

@@ -33,7 +33,7 @@ func (l *Linter) checkMembership(p *pod) (meshed bool) {
 	}
 	request := &cniv1.AddRequest{Addresses: []string{"192.0.2.1"}, CniArgs: map[string]string{cniv1.ArgNamespace: w.Namespace}}
 	decision, err := rules.Decide(request, &w, time.Time{})
-	if err != nil {
+	if err = cmp.Or(err, decision.StartError); err != nil {
 		severity := Error
 		if doubt != "" {
 			severity = Warning

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -38,6 +39,8 @@ type Removal struct {
 	cfg Config
 	// set and namespace record whether the DaemonSet and its namespace were last seen deleted or terminating.
 	set, namespace atomic.Bool
+	// created is nil until Run has seen the DaemonSet.
+	created atomic.Pointer[time.Time]
 }
 
 var _ installer.Removal = (*Removal)(nil)
@@ -63,6 +66,9 @@ func (r *Removal) Run(ctx context.Context) {
 			if o, ok := obj.(metav1.Object); ok {
 				w.gone.Store(o.GetDeletionTimestamp() != nil)
 			}
+			if set, ok := obj.(*appsv1.DaemonSet); ok {
+				r.created.Store(new(set.CreationTimestamp.Time))
+			}
 		}
 		logFailure := func(_ context.Context, err error) {
 			if err != nil {
@@ -81,6 +87,14 @@ func (r *Removal) Run(ctx context.Context) {
 		g.Go(func() { informer.RunWithContext(ctx) })
 	}
 	g.Wait()
+}
+
+// CreatedAt returns when the DaemonSet was created. ok is false until Run has seen it.
+func (r *Removal) CreatedAt() (at time.Time, ok bool) {
+	if created := r.created.Load(); created != nil {
+		return *created, true
+	}
+	return time.Time{}, false
 }
 
 // Seen reports whether Run last saw the DaemonSet or its namespace deleted or terminating. It sends no

@@ -63,7 +63,7 @@ func (n *churnNode) restartRegistrar(list ...model.Route) {
 	n.stop()
 	n.source = &manualSource{}
 	n.fixture, n.stop = startUnsynced(n.t, n.dir+"/xds.sock", func(cfg *Config) {
-		cfg.Kube = kube.Options{Node: "node1", Source: n.source, Store: newKubeStore(n.t), ListTimeout: time.Hour, Destinations: &memoryDestinations{}}
+		cfg.Kube = kube.Options{Node: "node1", Source: n.source, Records: n.source, Store: newKubeStore(n.t), ListTimeout: time.Hour, Destinations: &memoryDestinations{}}
 	})
 	n.SetBundle(domain, n.ca.PEM)
 	chain, key := n.ca.Issue(n.pod.Identity.SPIFFE())

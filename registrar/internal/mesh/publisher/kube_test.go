@@ -60,6 +60,11 @@ func (s *manualSource) Health() error {
 	return nil
 }
 
+// ListCurrent implements kube.Records for an API server that has no other records than those that the test has published.
+func (*manualSource) ListCurrent(context.Context, string, []string) ([]model.Endpoint, error) {
+	return nil, nil
+}
+
 // memoryDestinations records the writes of the destination map, which needs root.
 type memoryDestinations struct {
 	mu      sync.Mutex
@@ -74,6 +79,15 @@ func (m *memoryDestinations) Update(changes map[netip.AddrPort]model.Destination
 
 func (m *memoryDestinations) Replace(all map[netip.AddrPort]model.Destination) error {
 	return m.write(all, true)
+}
+
+func (m *memoryDestinations) Read() (map[netip.AddrPort]model.Destination, error) {
+	entries, _ := m.read()
+	out := map[netip.AddrPort]model.Destination{}
+	for at, d := range entries {
+		out[netip.MustParseAddrPort(at)] = d
+	}
+	return out, nil
 }
 
 func (m *memoryDestinations) write(changes map[netip.AddrPort]model.Destination, replace bool) error {
@@ -123,7 +137,7 @@ func startKube(t *testing.T, store kube.Store, listTimeout time.Duration, edits 
 	t.Helper()
 	f, path := &kubeFixture{t: t, source: &manualSource{}, kernel: &memoryDestinations{}}, filepath.Join(t.TempDir(), "xds.sock")
 	f.fixture, f.stop = startUnsynced(t, path, func(cfg *Config) {
-		cfg.Kube = kube.Options{Node: "node1", Source: f.source, Store: store, ListTimeout: listTimeout, Destinations: f.kernel}
+		cfg.Kube = kube.Options{Node: "node1", Source: f.source, Records: f.source, Store: store, ListTimeout: listTimeout, Destinations: f.kernel}
 		cfg.Shares = model.SharesEnforce
 		for _, edit := range edits {
 			edit(cfg)

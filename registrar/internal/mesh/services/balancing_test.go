@@ -48,6 +48,7 @@ func TestSlowStartBeginning(t *testing.T) {
 	step := func(second int64, isList bool, endpoints []model.SliceEndpoint, want ...int64) {
 		t.Helper()
 		e.Apply(Batch{Slices: []model.EndpointSlice{newSlice("pay-1", endpoints...)}, AllSlices: isList, Received: time.Unix(second, 0)})
+		e.Confirm(e.ListUnconfirmed()["shop"], nil)
 		b, _ := e.Backends(netip.MustParseAddrPort(clusterIP + ":80"))
 		var got []int64
 		for _, ep := range b.Endpoints {

@@ -15,6 +15,9 @@ type Changes struct {
 	Ports []Port
 	// Destinations are the changed entries of the destination map. A deleted entry is model.NotCaptured.
 	Destinations map[netip.AddrPort]model.Destination
+	// New are the new ports of Services, captured or not. With port 0, it also has the newly captured addresses of the pods that
+	// have model.FromStartKey.
+	New []netip.AddrPort
 	// Endpoints counts the endpoints of the changed Services, as a measure of the work.
 	Endpoints int
 }
@@ -36,7 +39,7 @@ func (e *Engine) TakeChanges() Changes {
 	if len(e.dirty) == 0 {
 		return Changes{}
 	}
-	out := Changes{Ports: e.formerPorts, Destinations: map[netip.AddrPort]model.Destination{}}
+	out := Changes{Ports: e.formerPorts, New: e.newPorts, Destinations: map[netip.AddrPort]model.Destination{}}
 	for ip := range e.dirty {
 		a := e.ensureAddress(ip)
 		for _, s := range a.services {
@@ -53,6 +56,9 @@ func (e *Engine) TakeChanges() Changes {
 			}
 		} else if len(a.records) > 0 {
 			entries, a.namespace = listPodEntries(ip, a.records[0]), a.records[0].pod.Namespace
+			if a.records[0].fromStart && len(a.reported) == 0 {
+				out.New = append(out.New, netip.AddrPortFrom(ip, 0))
+			}
 		}
 		diffEntries(out.Destinations, ip, a.reported, entries)
 		e.destinations.Add(a.namespace, len(entries))
@@ -60,7 +66,7 @@ func (e *Engine) TakeChanges() Changes {
 		e.releaseAddress(ip, a)
 	}
 	// A cleared map would keep its size, and iterating over it would cost as much as the largest change so far.
-	e.dirty, e.formerPorts = map[netip.Addr]struct{}{}, nil
+	e.dirty, e.formerPorts, e.newPorts = map[netip.Addr]struct{}{}, nil, nil
 	slices.SortFunc(out.Ports, func(a, b Port) int { return cmp.Or(a.At.Compare(b.At), a.Service.Compare(b.Service)) })
 	out.Ports = slices.Compact(out.Ports)
 	return out
@@ -164,7 +170,8 @@ func (e *Engine) TakeUnsaved() Batch {
 	for key := range e.unsavedSlices {
 		if s := e.slices[key]; s != nil {
 			saved := *s
-			saved.Endpoints = slices.Clone(s.Endpoints) // Meshed changes in place
+			// Meshed changes in place. The next registrar takes an omitted endpoint for a new one, and confirms it.
+			saved.Endpoints = slices.DeleteFunc(slices.Clone(s.Endpoints), func(ep model.SliceEndpoint) bool { return ep.Unconfirmed })
 			b.Slices = append(b.Slices, saved)
 		} else {
 			b.DeletedSlices = append(b.DeletedSlices, key)

@@ -24,7 +24,7 @@ type Batch struct {
 	DeletedSlices []model.SliceKey
 	// AllSlices is set if Slices is a complete list, which deletes all other slices.
 	AllSlices bool
-	// Received is when Slices arrived from the API server. It is zero for stored slices.
+	// Received is when the batch arrived from the API server. It is zero for a stored batch.
 	Received time.Time
 }
 
@@ -56,15 +56,18 @@ type Engine struct {
 	// records holds only the records with model.ServicesKey, by UID.
 	records   map[string]*record
 	addresses map[netip.Addr]*address
+	// unconfirmed includes the addresses of the endpoints that are Unconfirmed.
+	unconfirmed map[netip.Addr]struct{}
 	// routed holds the arguments of SetRouted.
 	routed map[model.ServiceKey][]uint16
 	// failingOver holds the parsed annotation.KeyFailover of the Services that have a valid entry.
 	failingOver map[model.ServiceKey]annotation.PortFailover
 	offers      peerOffers
 
-	// dirty and formerPorts collect the work for TakeChanges, and changedSpecs for TakeChangedSpecs.
+	// dirty, formerPorts and newPorts collect the work for TakeChanges, and changedSpecs for TakeChangedSpecs.
 	dirty        map[netip.Addr]struct{}
 	formerPorts  []Port
+	newPorts     []netip.AddrPort
 	changedSpecs map[model.ServiceKey]struct{}
 	// destinations counts the entries that TakeChanges has reported.
 	destinations fairshare.Usage
@@ -82,6 +85,7 @@ func New(node, zone string) *Engine {
 		slicesOf:        map[model.ServiceKey]sliceList{},
 		records:         map[string]*record{},
 		addresses:       map[netip.Addr]*address{},
+		unconfirmed:     map[netip.Addr]struct{}{},
 		routed:          map[model.ServiceKey][]uint16{},
 		failingOver:     map[model.ServiceKey]annotation.PortFailover{},
 		offers:          newPeerOffers(),
@@ -130,6 +134,7 @@ func (e *Engine) Apply(b Batch) {
 	if b.AllSlices {
 		b.DeletedSlices = listMissing(e.slices, b.Slices, func(s model.EndpointSlice) model.SliceKey { return s.Key })
 	}
+	isStored := b.Received.IsZero()
 	if b.AllSlices {
 		b.Received = time.Time{} // a list can follow a long outage, so its new endpoints may have been ready for long
 	}
@@ -137,6 +142,9 @@ func (e *Engine) Apply(b Batch) {
 		e.deleteService(key)
 	}
 	for _, s := range b.Services {
+		if !isStored {
+			e.noteNewPorts(&s)
+		}
 		e.setService(&s)
 	}
 	// Link all new slices while the old slices are still linked, so that an endpoint stays Meshed in whichever slice
@@ -144,6 +152,9 @@ func (e *Engine) Apply(b Batch) {
 	linked := make([]*model.EndpointSlice, 0, len(b.Slices))
 	for _, s := range b.Slices {
 		e.dateEndpoints(&s, b.Received)
+		if !isStored {
+			e.markUnconfirmed(&s)
+		}
 		e.linkEndpoints(&s)
 		linked = append(linked, &s)
 	}
@@ -168,6 +179,21 @@ func listMissing[K comparable, V any](held map[K]*V, list []V, keyOf func(V) K) 
 		}
 	}
 	return missing
+}
+
+// noteNewPorts collects the ClusterIPs and ports that a Service has not had before.
+func (e *Engine) noteNewPorts(s *model.KubeService) {
+	known := map[Port]bool{}
+	if old := e.services[s.Key]; old != nil && old.UID == s.UID {
+		for _, p := range listPorts(old) {
+			known[p] = true
+		}
+	}
+	for _, p := range listPorts(s) {
+		if !known[p] {
+			e.newPorts = append(e.newPorts, p.At)
+		}
+	}
 }
 
 func (e *Engine) setService(s *model.KubeService) {
@@ -205,8 +231,8 @@ func (e *Engine) deleteService(key model.ServiceKey) {
 	for _, ip := range s.ClusterIPs {
 		a := e.addresses[ip]
 		a.services = slices.DeleteFunc(a.services, func(o *model.KubeService) bool { return o == s })
-		e.formerPorts = appendPorts(e.formerPorts, ip, s)
 	}
+	e.formerPorts = append(e.formerPorts, listPorts(s)...)
 	delete(e.services, key)
 	delete(e.failingOver, key)
 	e.unsavedServices[key] = struct{}{}
@@ -302,6 +328,13 @@ func (e *Engine) touchService(key model.ServiceKey) {
 			e.dirty[ip] = struct{}{}
 		}
 	}
+}
+
+func listPorts(s *model.KubeService) (out []Port) {
+	for _, ip := range s.ClusterIPs {
+		out = appendPorts(out, ip, s)
+	}
+	return out
 }
 
 func appendPorts(to []Port, ip netip.Addr, s *model.KubeService) []Port {

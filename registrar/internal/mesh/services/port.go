@@ -92,7 +92,8 @@ func (e *Engine) resolvePort(s *model.KubeService, p model.ServicePort) PortView
 	ofService, ofPods := byPort.Find(p.Number), annotation.Balancing{}
 	for _, ip := range s.ClusterIPs {
 		candidates := e.slicesOf[s.Key].listCandidates(p.Name, ip)
-		isSelected := e.chooseFilter(s, candidates)
+		// A terminating pod keeps its calls until its replacement can have them.
+		isSelected := e.chooseFilter(s, slices.DeleteFunc(slices.Clone(candidates), func(c candidate) bool { return c.Unconfirmed }))
 		for _, c := range candidates {
 			a := e.addresses[c.Address]
 			r := a.findRecord(c.Pod)
@@ -137,6 +138,8 @@ func (a *address) findState(r *record, c candidate) EndpointState {
 		return AddressTaken
 	case c.Meshed:
 		return RecordLost
+	case c.Unconfirmed:
+		return Unconfirmed
 	}
 	return Plaintext
 }

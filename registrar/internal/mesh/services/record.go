@@ -29,8 +29,8 @@ type record struct {
 	local        bool
 	// omitsClosed is set if closed may be incomplete.
 	omitsClosed bool
-	// acceptsAffinity is set if the record has model.AffinityKey.
-	acceptsAffinity bool
+	// acceptsAffinity is set if the record has model.AffinityKey, and fromStart if it has model.FromStartKey.
+	acceptsAffinity, fromStart bool
 }
 
 // compareClaims orders the records of one address. A pod on this node comes first, then the newer pod.
@@ -48,7 +48,7 @@ func compareClaims(a, b *record) int {
 // allows plaintext to a pod that has had the key. For the same reason, apply the stored slices first.
 func (e *Engine) SetRecord(ep model.Endpoint) {
 	e.DeleteRecord(ep.UID)
-	pod := model.PodRef{Namespace: ep.Identity.Namespace, Name: ep.PodName, UID: ep.PodUID}
+	pod := identifyPod(ep)
 	value, ok := ep.Metadata[model.ServicesKey]
 	if !ok {
 		e.allowPlaintext(pod, ep.Addresses)
@@ -60,6 +60,7 @@ func (e *Engine) SetRecord(ep model.Endpoint) {
 	}
 	r.balancing, _ = annotation.ParseBalancing(ep.Metadata) // the pod's node reports invalid entries
 	_, r.acceptsAffinity = ep.Metadata[model.AffinityKey]
+	_, r.fromStart = ep.Metadata[model.FromStartKey]
 	r.ready = model.ParseReadyTime(ep.Metadata)
 	r.closed = model.ParseClosedPorts(r.addresses, value)
 	for _, p := range ep.Ports {
@@ -74,6 +75,10 @@ func (e *Engine) SetRecord(ep model.Endpoint) {
 		slices.SortFunc(a.records, compareClaims)
 		e.touchAddress(ip, a)
 	}
+}
+
+func identifyPod(ep model.Endpoint) model.PodRef {
+	return model.PodRef{Namespace: ep.Identity.Namespace, Name: ep.PodName, UID: ep.PodUID}
 }
 
 // DeleteRecord removes a record. Its pod gets no calls while a slice still lists it.
@@ -104,7 +109,7 @@ func (e *Engine) allowPlaintext(pod model.PodRef, ips []netip.Addr) {
 	for _, ip := range ips {
 		if a := e.addresses[ip]; a != nil {
 			for _, l := range a.listings {
-				if l.Meshed && isListedPod(pod, l.Pod) && a.findRecord(l.Pod) == nil {
+				if (l.Meshed || l.Unconfirmed) && isListedPod(pod, l.Pod) && a.findRecord(l.Pod) == nil {
 					e.setMeshed(l, false)
 				}
 			}

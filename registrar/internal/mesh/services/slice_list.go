@@ -14,10 +14,10 @@ func (l sliceList) hasEndpoints() bool {
 	return slices.ContainsFunc(l, func(s *model.EndpointSlice) bool { return len(s.Endpoints) > 0 })
 }
 
-// hasMeshPods counts a pod whose record is lost too. Otherwise kube-proxy would send it plaintext.
+// hasMeshPods counts a pod whose record is lost or may be late too. Otherwise kube-proxy would send it plaintext.
 func (l sliceList) hasMeshPods() bool {
 	return slices.ContainsFunc(l, func(s *model.EndpointSlice) bool {
-		return slices.ContainsFunc(s.Endpoints, func(ep model.SliceEndpoint) bool { return ep.Meshed })
+		return slices.ContainsFunc(s.Endpoints, func(ep model.SliceEndpoint) bool { return ep.Meshed || ep.Unconfirmed })
 	})
 }
 

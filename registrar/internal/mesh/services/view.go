@@ -54,8 +54,10 @@ const (
 	Plaintext EndpointState = "plaintext"
 	// PortClosed means that the pod is left out because it does not listen on the target port.
 	PortClosed EndpointState = "port-closed"
-	// RecordLost means that the pod is left out because its record has disappeared.
+	// RecordLost means that a mesh pod is left out because its record has disappeared, or has not arrived.
 	RecordLost EndpointState = "record-lost"
+	// Unconfirmed means that a new pod is left out until it is known whether it uses the mesh.
+	Unconfirmed EndpointState = "unconfirmed"
 	// AddressTaken means that the endpoint is left out because another pod's record has its address.
 	AddressTaken EndpointState = "address-taken"
 )

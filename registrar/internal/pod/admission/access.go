@@ -9,9 +9,6 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/setting"
 )
 
-// ErrNotYet marks an error of Decide that is not caused by the pod, so that a later ADD may succeed.
-var ErrNotYet = errors.New("the pod has an access rule and cannot join the mesh yet")
-
 // ErrRuleRefused marks the error of an ADD for a pod whose access rule exceeds a share of Envoy's memory.
 var ErrRuleRefused = errors.New("the node has no room for the pod")
 
@@ -108,9 +105,9 @@ func (r Rules) rejectOpenStart(w model.Workload, why model.Problem) error {
 	case verdict != Undecided || invalid != nil:
 		return fmt.Errorf("the pod has an access rule and cannot join the mesh: %w", why)
 	case len(wrong) == 0:
-		why = model.Problem{Cause: "the registrar has not listed the NetworkPolicies"}
+		why = describePending()
 	}
-	return fmt.Errorf("%w: %w", ErrNotYet, why)
+	return notYetError{why.WithEffect("the pod has an access rule and cannot join the mesh yet")}
 }
 
 // checkAccessOutside returns the problems of an unattached pod's access rule. joins says whether the pod would be

@@ -1,7 +1,6 @@
 package admission
 
 import (
-	"fmt"
 	"slices"
 	"time"
 
@@ -42,6 +41,9 @@ type Decision struct {
 	Workload *model.Workload
 	// Services says whether the pod uses the mesh for Kubernetes Services.
 	Services Verdict
+	// StartError is set if the pod asks for that and cannot get it. A running pod stays as it is, but a new pod must not
+	// start, because it would send plaintext.
+	StartError error
 	// NeedsSets is true if the plugin that programs the capture cannot use the node's port map. Package attach sets it.
 	NeedsSets bool
 	// IsStarting is true if the pod's containers wait for this ADD. Package attach sets it.
@@ -52,19 +54,6 @@ type Decision struct {
 // not if the namespace or the runtime's copy of the annotations keeps the pod out.
 func (r Rules) NeedsWorkload(req *cniv1.AddRequest) bool {
 	return !slices.Contains(r.Bypass, req.GetCniArgs()[cniv1.ArgNamespace]) && runtimeOptIn(req) != annotation.Out
-}
-
-// WithoutWorkload decides on a pod that was not found in the Kubernetes API in time. why is the lookup error. A pod
-// that asks for the mesh fails, because its ServiceAccount is unknown, and so does a protected pod, which may have
-// an access rule. Any other pod starts unmeshed.
-func WithoutWorkload(req *cniv1.AddRequest, protected bool, why error) (Decision, error) {
-	if protected {
-		return Decision{}, fmt.Errorf("%w: %w", ErrNotYet, why)
-	}
-	if runtimeOptIn(req) == annotation.Joined {
-		return Decision{}, fmt.Errorf("the pod's ServiceAccount is not known: %w", why)
-	}
-	return Decision{Reason: model.Problem{Cause: fmt.Sprintf("it does not opt in by annotation, and its labels are not known (%v); it will be adopted if a label opts it in", why)}}, nil
 }
 
 // runtimeOptIn returns what the runtime's copy of the annotations asks for.
@@ -80,8 +69,7 @@ func runtimeOptIn(req *cniv1.AddRequest) annotation.Managed {
 //
 // Decide fails for a bad annotation or an unusable name, because a pod whose ports are unknown must not run
 // half-meshed. The error names the key, the value and the fix. It also fails for a pod whose access rule is invalid
-// or would not be enforced. Otherwise it never fails for a pod that asks only for aether.io/services, because one label
-// on a namespace must not keep its pods from starting.
+// or would not be enforced. For a pod that has not started yet, the caller must also check Decision.StartError.
 func (r Rules) Decide(req *cniv1.AddRequest, w *model.Workload, now time.Time) (Decision, error) {
 	annotations := req.GetAnnotations()
 	// The plugin also has a list of bypassed namespaces, so that such pods never wait for a registrar. The plugin's
@@ -113,6 +101,9 @@ func (r Rules) decideJoin(req *cniv1.AddRequest, w *model.Workload, asker model.
 	}
 	verdict, wrong := r.DecideServices(asker)
 	d := Decision{Reason: reason, Unknown: cfg.Unknown, Workload: w, Services: verdict}
+	if verdict == Undecided {
+		d.StartError = explainUndecided(asker, wrong)
+	}
 	switch {
 	case meshed:
 		if d.Pod, err = r.buildPod(req, cfg, w, now); err != nil {
@@ -121,8 +112,8 @@ func (r Rules) decideJoin(req *cniv1.AddRequest, w *model.Workload, asker model.
 	case verdict == Join || r.attachesForRule(asker):
 		if d.Pod, err = r.buildUnnamedPod(req, cfg, w, now); err != nil {
 			d.Reason = explainNoServices(model.ReasonUnmeshed, model.JoinProblems(model.ListProblems(err)))[0]
-			d.Services = StayOut
-			return d, nil // the pod starts outside the mesh
+			d.Services, d.StartError = Undecided, err
+			return d, nil
 		}
 		d.Reason = model.Problem{Cause: "attached to enforce its access rule"}
 		d.Pod.Services = r.BuildServices(d.Pod, asker, model.ServicesStandby)

@@ -64,7 +64,7 @@ func TestWithoutWorkload(t *testing.T) {
 		waits   bool
 		because string
 	}{
-		{"it asks for the mesh", func(*cniv1.AddRequest) {}, true, true, "the pod's ServiceAccount is not known: no such pod"},
+		{"it asks for the mesh", func(*cniv1.AddRequest) {}, true, true, "no such pod"},
 		{"it says nothing", func(r *cniv1.AddRequest) { r.Annotations = nil }, true, false, "adopted if a label opts it in"},
 		{"its annotations are not known", func(r *cniv1.AddRequest) { r.AnnotationsKnown = false }, true, false, "adopted if a label opts it in"},
 		{"it stays out", func(r *cniv1.AddRequest) { r.Annotations = map[string]string{annotation.KeyManaged: "false"} }, false, false, ""},

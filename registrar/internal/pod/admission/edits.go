@@ -1,6 +1,7 @@
 package admission
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -35,10 +36,13 @@ func staysInMesh(why model.Problem) model.Problem {
 // and MaxConnections.
 func (r Rules) Edits(given model.Pod, w model.Workload) []model.Problem {
 	verdict, wrong := r.DecideRunning(given, w)
+	cfg, err := annotation.Parse(w.Annotations)
 	if verdict == Undecided && given.Services.State == model.ServicesOn {
 		wrong = nil // the pod keeps using the mesh
+		if why := cmp.Or(w.Services.Invalid, r.checkReservedPorts(w, cfg)); !why.IsZero() {
+			wrong = append(wrong, withEffect(model.ReasonInvalid, "the pod stays in the mesh, but a new one cannot start", why))
+		}
 	}
-	cfg, err := annotation.Parse(w.Annotations)
 	if filtered := r.checkOnlyFiltered(given, w); filtered != nil {
 		return slices.Concat(filtered, checkMisplaced(w), UnknownKeys(cfg.Unknown))
 	}

@@ -61,7 +61,7 @@ func ResolveOptIn(w model.Workload, pod, namespace Switches) model.Workload {
 	case pod.Services.Value == annotation.Out:
 		w.Services = model.WorkloadServices{OptOut: annotation.KeyServices}
 	case services.Value != annotation.Joined:
-		w.Services = model.WorkloadServices{Invalid: services.Invalid}
+		w.Services = model.WorkloadServices{Invalid: services.Invalid, Asks: namespace.Services.Value == annotation.Joined}
 	default:
 		w.Services = model.WorkloadServices{Asks: true, Own: pod.Services.Value == annotation.Joined, ContainerPorts: w.ContainerPorts}
 	}

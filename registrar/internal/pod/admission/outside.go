@@ -18,6 +18,9 @@ func (r Rules) Outside(w model.Workload) (meshed bool, wrong []model.Problem) {
 	}
 	meshed, wrong = checkOutside(w)
 	verdict, outOfServices := r.DecideServices(w)
+	if verdict == Undecided && !w.Running {
+		outOfServices = nil // its ADD fails with the same cause
+	}
 	joins := meshed || verdict == Join || r.attachesForRule(w)
 	ofAccess := r.checkAccessOutside(w, joins)
 	return joins && len(ofAccess) == 0, slices.Concat(wrong, checkMisplaced(w), outOfServices, ofAccess)

@@ -20,7 +20,7 @@ func TestVerdictByPortMode(t *testing.T) {
 	unlisted := model.Workload{Services: model.WorkloadServices{Asks: true}, Isolation: model.Isolation{Pending: true, Error: "forbidden"}}
 	serving := model.Workload{Services: model.WorkloadServices{Asks: true, ContainerPorts: []uint16{port.ServicesMarked}}}
 	for mode, want := range map[model.PortMode][3]Verdict{
-		model.PortMode15009: {StayOut, Undecided, Join}, model.PortModeTarget: {Join, Join, StayOut},
+		model.PortMode15009: {StayOut, Undecided, Join}, model.PortModeTarget: {Join, Join, Undecided},
 	} {
 		for i, w := range []model.Workload{blocked, unlisted, serving} {
 			if got, wrong := rulesWith(mode).DecideServices(w); got != want[i] || (got == Join) != (len(wrong) == 0) {

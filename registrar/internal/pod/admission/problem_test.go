@@ -20,9 +20,9 @@ func TestSeverity(t *testing.T) {
 		findOutside(map[string]string{annotation.KeyPorts + "s": "80"}):                            false,
 		compareSettings(model.Pod{}, model.Pod{Weight: 2}, model.Workload{})[0]:                    true,
 		staysInMesh(model.Problem{Cause: "it opted out"}):                                          true,
-		MarkedPortTaken():                     true,
-		CaptureFailed(errors.New("no table")): false,
-		Refused(errors.New("invalid"))[0]:     false,
+		MarkedPortTaken(model.PortMode15009):                                                       true,
+		CaptureFailed(errors.New("no table")):                                                      false,
+		Refused(errors.New("invalid"))[0]:                                                          false,
 	} {
 		if (p.Severity == model.SeverityWarning) != want {
 			t.Errorf("%+v: want %t", p, want)

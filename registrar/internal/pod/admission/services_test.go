@@ -18,7 +18,7 @@ func newAsker(annotations map[string]string) model.Workload {
 	return w
 }
 
-// Each reason to stay out has an event with the fix, and none fails the pod's ADD.
+// Each reason to stay out has an event with the fix. A new pod that asks for the mesh and cannot join must not start.
 func TestStayOutOfServices(t *testing.T) {
 	t.Parallel()
 	const (
@@ -39,6 +39,9 @@ func TestStayOutOfServices(t *testing.T) {
 		"invalid value": {func(w *pod) {
 			w.Services = model.WorkloadServices{Invalid: model.Problem{Cause: "label of the pod: bad"}}
 		}, StayOut, invalid + "label of the pod: bad"},
+		"invalid value in a labeled namespace": {
+			func(w *pod) { w.Services.Invalid = model.Problem{Cause: "label of the pod: bad"} }, Undecided, invalid + "label of the pod: bad",
+		},
 		"invalid exclusion": {
 			func(w *pod) { w.Annotations = map[string]string{annotation.KeyExcludePorts: "x"} }, Undecided, invalid + annotation.KeyExcludePorts,
 		},
@@ -53,7 +56,7 @@ func TestStayOutOfServices(t *testing.T) {
 			out + "the registrar cannot list NetworkPolicies: forbidden; check its ClusterRole and the API server",
 		},
 		"reserved port": {
-			func(w *pod) { w.Services.ContainerPorts = []uint16{80, 15001} }, StayOut,
+			func(w *pod) { w.Services.ContainerPorts = []uint16{80, 15001} }, Undecided,
 			out + "it serves port 15001, which the mesh reserves; use another port, or label the pod aether.io/services=false",
 		},
 		"runtime class": {
@@ -81,13 +84,16 @@ func TestStayOutOfServices(t *testing.T) {
 		if joins := tt.verdict == Join; verdict != tt.verdict || adopted != joins || d.Meshed != joins || err != nil {
 			t.Errorf("%s: verdict %d, adopted %t, ADD %t, %v; want verdict %d", name, verdict, adopted, d.Meshed, err, tt.verdict)
 		}
+		if (d.StartError != nil) != (tt.verdict == Undecided) {
+			t.Errorf("%s: verdict %d, and a new pod fails with %v", name, verdict, d.StartError)
+		}
 		if got := strings.Join(formatProblems(wrong), "\n"); !strings.HasPrefix(got, tt.event) || len(wrong) != min(len(tt.event), 1) {
 			t.Errorf("%s: events %q, want %q", name, got, tt.event)
 		}
 	}
 }
 
-// The kernel is probed only for a pod that would join. If the probe fails, a pod keeps its mesh name.
+// The kernel is probed only for a pod that would join. If the probe fails, a running pod keeps its mesh name, and a new pod waits.
 func TestProbeServices(t *testing.T) {
 	t.Parallel()
 	probes, r := 0, rules
@@ -99,7 +105,7 @@ func TestProbeServices(t *testing.T) {
 	w = newAsker(multiPort())
 	d, err := r.Decide(newRequest(nil), &w, now)
 	want := []string{"NotMeshed: the pod does not use the mesh for Kubernetes Services: the kernel lacks xt_bpf"}
-	if got := formatProblems(r.Edits(d.Pod, w)); err != nil || !d.Meshed || d.Pod.Services.HasListeners() || !slices.Equal(got, want) {
+	if got := formatProblems(r.Edits(d.Pod, w)); err != nil || !d.Meshed || d.Pod.Services.HasListeners() || !errors.Is(d.StartError, ErrNotYet) || !slices.Equal(got, want) {
 		t.Errorf("decision %+v, %v, events %q", d, err, got)
 	}
 }

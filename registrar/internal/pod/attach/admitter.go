@@ -15,15 +15,17 @@ import (
 type admitter struct {
 	rules admission.Rules
 	// workloads is nil in standalone mode.
-	workloads   Workloads
-	isProtected func(*cniv1.AddRequest) bool
-	now         func() time.Time
+	workloads Workloads
+	isListed  func(*cniv1.AddRequest) bool
+	now       func() time.Time
 }
 
-// lookupTimeout is how long an ADD waits for its pod to appear in the Kubernetes watch. After that, a pod whose
-// annotations ask for the mesh, or that may have an access rule, fails and the kubelet retries. Any other pod starts,
-// and is adopted later if its labels ask for the mesh.
+// lookupTimeout is how long an ADD waits for its pod to appear in the Kubernetes watch. After that, a pod that
+// asks for the mesh, or that may have an access rule, fails and the kubelet retries. Any other pod starts.
 const lookupTimeout = 2 * time.Second
+
+// labelsTimeout limits the request for the labels of a pod that has not appeared in the watch.
+const labelsTimeout = time.Second
 
 // lookupFunc finds a pod in the Kubernetes API.
 type lookupFunc func(namespace, name, uid string) (model.Workload, error)
@@ -66,28 +68,47 @@ func (a *admitter) podsSynced() bool {
 	return ok
 }
 
+// decideAdd is like decide for a pod that is starting. A watch can lag behind the kubelet's, so before it lets an unknown
+// pod start, it asks the API server for the labels.
+func (a *admitter) decideAdd(ctx context.Context, req *cniv1.AddRequest) (admission.Decision, error) {
+	return a.decideWith(req, a.lookupWithWait(ctx), func(req *cniv1.AddRequest) bool {
+		if a.isListed(req) {
+			return true
+		}
+		ctx, cancel := context.WithTimeout(ctx, labelsTimeout)
+		defer cancel()
+		// An outage of the API server must not hold back the pods of unlabeled namespaces.
+		isLabeled, _ := a.workloads.IsLabeled(ctx, req.GetCniArgs()[cniv1.ArgNamespace], req.GetCniArgs()[cniv1.ArgName])
+		return isLabeled
+	})
+}
+
 // decide looks up the pod in the Kubernetes API if necessary, and decides whether it joins.
 func (a *admitter) decide(req *cniv1.AddRequest, find lookupFunc) (admission.Decision, error) {
+	return a.decideWith(req, find, a.isListed)
+}
+
+func (a *admitter) decideWith(req *cniv1.AddRequest, find lookupFunc, isListed func(*cniv1.AddRequest) bool) (admission.Decision, error) {
 	var of *model.Workload
 	if a.workloads != nil && a.rules.NeedsWorkload(req) {
 		args := req.GetCniArgs()
 		w, err := find(args[cniv1.ArgNamespace], args[cniv1.ArgName], args[cniv1.ArgUID])
 		if err != nil {
-			d, err := admission.WithoutWorkload(req, a.isProtected(req), err)
-			return d, classifyDecision(NotReady, err)
+			d, err := admission.WithoutWorkload(req, isListed(req), err)
+			return d, classifyDecision(err)
 		}
 		of = &w
 	}
 	d, err := a.rules.Decide(req, of, a.now())
-	return d, classifyDecision(BadInput, err)
+	return d, classifyDecision(err)
 }
 
 // classifyDecision is like errorOf for an error of package admission.
-func classifyDecision(kind Kind, err error) error {
+func classifyDecision(err error) error {
 	if errors.Is(err, admission.ErrNotYet) {
-		kind = Protected
+		return errorOf(NotReady, err)
 	}
-	return errorOf(kind, err)
+	return errorOf(BadInput, err)
 }
 
 // staysOutside reports whether it is certain that an unattached pod will not be adopted as it is now, and whether the

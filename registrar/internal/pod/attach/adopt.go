@@ -119,7 +119,6 @@ func (m *Manager) adoptLocked(ctx context.Context, c candidate, d admission.Deci
 		return m.checkInvisibleNetns(c, d.Pod)
 	}
 	m.warnUnknown(d, c.req)
-	m.late.recordAdoption(c.req, d)
 	err := m.attachRunning(ctx, d)
 	if isRemovalPending(ctx) {
 		return true
@@ -197,7 +196,7 @@ func (m *Manager) attachRunning(ctx context.Context, d admission.Decision) error
 		return err
 	}
 	if d.Workload != nil {
-		m.problems.SetAddResult(*d.Workload, nil) // the plugin may have started the pod after a failed ADD
+		m.problems.SetAddResult(*d.Workload, nil) // a later sandbox may have started without the plugin
 	}
 	return m.transitions.finishAdoption(ctx, d.Pod.Key)
 }

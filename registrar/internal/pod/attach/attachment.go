@@ -61,6 +61,10 @@ type attachment struct {
 	// announced is true if the pod's record has model.ServicesKey. It is set last when the pod joins, and cleared first
 	// when it leaves.
 	announced bool
+	// joined is when the pod last changed its model.ServicesState in this process. mayBeLate is true from its joining until
+	// lateResets has repeated its reset.
+	joined    time.Time
+	mayBeLate bool
 	// staleCapture is true if the pod's capture may belong to another model.ServicesState.
 	staleCapture bool
 	// callsReset is true if transition.resetCalls has run since the pod last left model.ServicesOn.

@@ -9,7 +9,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	bolt "go.etcd.io/bbolt"
 
-	"github.com/portolan-mesh/portolan/api/cni/labeled"
 	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
 	"github.com/portolan-mesh/portolan/plugins/capture"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/exportedpods"
@@ -53,6 +52,8 @@ type Mesh interface {
 type Registry interface {
 	Publish(ctx context.Context, ep model.Endpoint) error
 	Withdraw(ctx context.Context, uid string, generation uint64) error
+	// AwaitStored waits until other nodes can read a record that was published.
+	AwaitStored(ctx context.Context, uid string) error
 }
 
 // Identities issues certificates.
@@ -179,6 +180,8 @@ type Workloads interface {
 	Lookup(ctx context.Context, namespace, name, uid string) (model.Workload, error)
 	// Known is like Lookup but does not wait.
 	Known(namespace, name, uid string) (w model.Workload, ok bool)
+	// IsLabeled asks the API server whether a label asks for the mesh.
+	IsLabeled(ctx context.Context, namespace, name string) (bool, error)
 	// Pods returns all pods of the node. ok is false until the initial list is complete.
 	Pods() (pods []model.Workload, ok bool)
 }
@@ -188,6 +191,19 @@ type Sandboxes interface {
 	// List returns every running sandbox that has its own network namespace, as an ADD request without annotations. The
 	// netns is the runtime's path, or empty if the runtime reports none.
 	List(ctx context.Context) ([]*cniv1.AddRequest, error)
+}
+
+// Plaintext finds and resets the connections that the mesh should have carried. The resets return the number of connections.
+type Plaintext interface {
+	// InstalledAt returns when the mesh was installed in the cluster. ok is false until that is known.
+	InstalledAt() (at time.Time, ok bool)
+	// TakeNewDestinations returns the Service ports and, with port 0, the pod IPs that were in the mesh from their creation, and
+	// that the node has learned since the last call. The values say when it learned them.
+	TakeNewDestinations() map[netip.AddrPort]time.Time
+	// ResetOutgoing resets the pod's own connections to the selected addresses, if the mesh would carry new ones.
+	ResetOutgoing(pod model.Pod, selects func(netip.AddrPort) bool) (int, error)
+	// ResetIncoming resets the plaintext connections that the pod has accepted from other pods of the mesh.
+	ResetIncoming(pod model.Pod) (int, error)
 }
 
 // Config configures a Manager.
@@ -245,28 +261,17 @@ type Config struct {
 	Workloads Workloads
 	Sandboxes Sandboxes
 	Reporter  problems.Reporter
-	// IsProtected reports whether a pod that is not known from the Kubernetes API may have an access rule. It is required
-	// with Workloads.
-	IsProtected func(req *cniv1.AddRequest) bool
-	// Labeled returns the last known list of labeled namespaces. During Restore, that is the previous process's list. It may
-	// be nil.
-	Labeled func() labeled.List
-	// ResetPlaintext resets the pod's own connections that the mesh would carry if they were new, and returns their number.
-	// It may be nil.
-	ResetPlaintext func(model.Pod) (int, error)
+	// IsListed reports whether a pod that is not known from the Kubernetes API is labeled, or may have an access rule. It is
+	// required with Workloads.
+	IsListed func(req *cniv1.AddRequest) bool
+	// Plaintext may be nil.
+	Plaintext Plaintext
 	// Answers finds ports with the wrong protocol. If it is nil, they are not reported.
 	Answers problems.ProtocolChecker
 	// Targets finds closed target ports of Kubernetes Services. If it is nil, they are not reported.
 	Targets problems.Targets
 	// Bypass lists the namespaces whose pods never join, such as the mesh's own and the cluster's system namespaces.
 	Bypass []string
-}
-
-func (c *Config) listLabeled() labeled.List {
-	if c.Labeled == nil {
-		return nil
-	}
-	return c.Labeled()
 }
 
 func (c *Config) notifyLimitChange(key model.AttachmentKey) {

@@ -16,8 +16,8 @@
 // the other work to its parts, none of which holds a reference to it.
 //
 // An attached pod can start and stop using the mesh for Kubernetes Services; see transition. Its access rule
-// follows its annotations and its namespace's; see enforcer. A pod that started before the mesh was ready loses its
-// plaintext connections when it joins; see latePods.
+// follows its annotations and its namespace's; see enforcer. Connections that bypass the mesh
+// because the node was late are reset; see lateResets.
 //
 // Package problems stores and reports what is wrong with a pod. Manager passes it invalid annotations, failed ADDs
 // and failed adoptions, and snapshots of the attachments.

@@ -103,7 +103,7 @@ func TestFilterFailsDuringAdd(t *testing.T) {
 		n.filters.filterErr = errors.New("no nft")
 		n.o.set(newWorkload(withRule(onlyA)))
 		err := tryAdd(n.t, n.m, addRequest("c1", "payments-1", "10.1.0.2", nil))
-		if KindOf(err) != Protected || !strings.Contains(err.Error(), "no nft") || len(n.m.Pods()) > 0 {
+		if KindOf(err) != NotReady || !strings.Contains(err.Error(), "no nft") || len(n.m.Pods()) > 0 {
 			n.t.Errorf("error %v, pods %v", err, n.m.Pods())
 		}
 		n.expectTrace("token")
@@ -112,28 +112,7 @@ func TestFilterFailsDuringAdd(t *testing.T) {
 		n.filters.change(func() { n.filters.filterErr = nil })
 		n.sweep()
 		n.expectRule("")
-		n.expectReports()
-	})
-}
-
-// A pod that may have a rule does not start outside the mesh while the API server does not list it, or Envoy is down.
-func TestProtectedPodWaits(t *testing.T) {
-	runOnNode(t, func(n *servicesNode) {
-		req := addRequest("c1", "payments-1", "10.1.0.2", nil)
-		if err := tryAdd(n.t, n.m, req); err != nil {
-			n.t.Errorf("in another namespace: %v", err)
-		}
-		req.CniArgs[cniv1.ArgNamespace] = "vault"
-		if err := tryAdd(n.t, n.m, req); KindOf(err) != Protected {
-			n.t.Errorf("an unknown pod: %v", err)
-		}
-		w := newServicesWorkload(nil, true)
-		w.Namespace, w.NamespaceAccess = "vault", map[string]string{annotation.KeyStrict: "true"}
-		n.o.set(w)
-		n.change(func() { n.missing = "Envoy is not connected" })
-		if err := tryAdd(n.t, n.m, req); KindOf(err) != Protected {
-			n.t.Errorf("without Envoy: %v", err)
-		}
+		n.expectReports("NotMeshed: program the pod's packet filter: no nft: the pod cannot start")
 	})
 }
 

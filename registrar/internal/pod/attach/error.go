@@ -16,8 +16,6 @@ const (
 	NotReady
 	// NotFound is an attachment that is not registered (CNI 101).
 	NotFound
-	// Protected is like NotReady for a pod with an access rule. The plugin must not start it outside the mesh.
-	Protected
 )
 
 // Error is an error with a meaning to the runtime. Its text is shown to users.

@@ -43,6 +43,7 @@ type world struct {
 	noSecrets    bool
 	dnsErr       error
 	servicesErr  error
+	storeErr     error // records do not reach the API server
 	signErr      error
 	signHangs    bool      // certificate requests get no response
 	signed       string    // the account that still gets a certificate
@@ -225,6 +226,12 @@ func (w *world) Withdraw(_ context.Context, uid string, _ uint64) error {
 	defer w.mu.Unlock()
 	delete(w.published, uid)
 	return nil
+}
+
+func (w *world) AwaitStored(context.Context, string) error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.storeErr
 }
 
 type fakeIdentities struct{ w *world }

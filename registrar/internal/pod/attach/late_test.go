@@ -2,101 +2,89 @@ package attach
 
 import (
 	"errors"
-	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
-	"github.com/portolan-mesh/portolan/api/cni/labeled"
+	"github.com/portolan-mesh/portolan/api/annotation"
 	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
-	"github.com/portolan-mesh/portolan/registrar/internal/pod/admission"
 )
 
-// tryAdd sends the pod's ADD, which may fail.
-func (n *servicesNode) tryAdd() error {
-	req := addRequest("c1", "payments-1", "10.1.0.2", nil)
-	req.CniArgs[cniv1.ArgUID] = "u1"
-	return n.m.Add(n.t.Context(), req, func(admission.Decision) error { return nil })
+// fakePlaintext logs the resets as events of its node.
+type fakePlaintext struct {
+	n         *servicesNode
+	installed time.Time
+	learned   map[netip.AddrPort]time.Time
 }
 
-// leaveUnmeshed writes the note of a plugin that started the pod without the mesh.
-func (n *servicesNode) leaveUnmeshed(usesServices bool) {
-	leaveNote(n.t, n.m.cfg.SpoolDir, &cniv1.Note{
-		UnixNanos: time.Now().UnixNano(), What: &cniv1.Note_Unmeshed{Unmeshed: n.o.sandboxes[0]}, UsesServices: usesServices,
-	})
-}
-
-// listNamespace puts the pod's namespace on the list of labeled namespaces.
-func (n *servicesNode) listNamespace() {
-	n.m.cfg.Labeled = func() labeled.List { return labeled.List{"default": labeled.Services} }
+func (n *servicesNode) watchResets(installed time.Time) *fakePlaintext {
+	f := &fakePlaintext{n: n, installed: installed}
+	n.m.cfg.Plaintext = f
 	applyConfig(n.m)
+	return f
 }
 
-// restartWithList starts the next process with a list that has the pod's namespace. The new process finds no run marker.
-func (n *servicesNode) restartWithList() {
-	n.use(restartManager(n.t, n.world, n.m))
-	n.listNamespace()
-	if err := n.m.Restore(n.t.Context()); err != nil {
-		n.t.Fatal(err)
+func (f *fakePlaintext) InstalledAt() (time.Time, bool) { return f.installed, true }
+
+func (f *fakePlaintext) TakeNewDestinations() map[netip.AddrPort]time.Time {
+	learned := f.learned
+	f.learned = nil
+	return learned
+}
+
+func (f *fakePlaintext) ResetOutgoing(_ model.Pod, selects func(netip.AddrPort) bool) (int, error) {
+	for _, to := range []string{"10.96.0.1:80", "10.96.0.1:81", "10.1.0.7:5432"} {
+		if selects(netip.MustParseAddrPort(to)) {
+			f.n.recordEvent("reset to %s", to)
+		}
 	}
+	return 1, nil
 }
 
-// reboot is like restartWithList on a node that had a pod in the mesh.
-func (n *servicesNode) reboot() {
-	n.o.set(newServicesWorkload(nil, true))
-	mustAdd(n.t, n.m, addRequest("c0", "payments-1", "10.1.0.9", nil))
-	n.change(func() { n.gone[keyOf("c0")] = true })
-	n.restartWithList()
+func (f *fakePlaintext) ResetIncoming(model.Pod) (int, error) {
+	f.n.change(func() { f.n.log = append(f.n.log, "reset with capture "+f.n.captured) })
+	return 1, nil
 }
 
-// A pod that joins loses its plaintext connections only if it was labeled when it started. The reset follows the
+// A pod that joins loses its plaintext connections only if it started after the label and the installation. The reset follows the
 // capture, and is repeated once.
 func TestLatePodsAreReset(t *testing.T) {
 	t.Parallel()
-	asking, unlabeled := newServicesWorkload(nil, true), newServicesWorkload(nil, false)
-	pending, blocked := asking, asking
-	pending.Isolation.Pending, blocked.Services.BlockingRule = true, "a policy"
-	failAdd := func(n *servicesNode) {
-		n.o.set(asking)
-		n.change(func() { n.missing = "no Envoy" })
-		if n.tryAdd() == nil {
-			n.t.Fatal("ADD succeeds without Envoy")
-		}
-		n.change(func() { n.missing = "" })
-	}
+	started := time.Unix(1e9, 0)
+	before, after := started.Add(-time.Hour), started.Add(time.Second)
 	for name, tt := range map[string]struct {
-		start  func(*servicesNode)
-		isLate bool
+		labeled, installed time.Time
+		start              func(*servicesNode, model.Workload)
+		isLate             bool
 	}{
-		"no registrar ran":               {func(n *servicesNode) { n.leaveUnmeshed(true) }, true},
-		"its ADD failed":                 {failAdd, true},
-		"the policies were not listed":   {func(n *servicesNode) { n.add(pending) }, true},
-		"the pod was not listed":         {func(n *servicesNode) { n.listNamespace(); _ = n.tryAdd() }, true},
-		"no ADD after a reboot":          {(*servicesNode).reboot, true},
-		"a drained node was rebooted":    {(*servicesNode).restartWithList, true},
-		"it started in the mesh":         {func(n *servicesNode) { n.add(asking) }, false},
-		"labeled later":                  {func(n *servicesNode) { n.add(unlabeled) }, false},
-		"labeled while no registrar ran": {func(n *servicesNode) { n.leaveUnmeshed(false) }, false},
-		"labeled while it was unlisted":  {func(n *servicesNode) { _ = n.tryAdd() }, false},
-		"labeled again":                  {func(n *servicesNode) { failAdd(n); n.observe(unlabeled) }, false},
-		"labeled again after a reboot":   {func(n *servicesNode) { n.reboot(); n.observe(unlabeled) }, false},
-		"a policy kept it out":           {func(n *servicesNode) { n.reboot(); n.observe(blocked); n.sweep() }, false},
-		"the mesh was installed":         {func(*servicesNode) {}, false},
+		"a new node, or a reboot":         {labeled: before, installed: before, isLate: true},
+		"its own label":                   {installed: before, isLate: true},
+		"labeled in the same second":      {labeled: started, installed: before, isLate: true},
+		"labeled while no registrar ran":  {labeled: after, installed: before},
+		"the mesh was installed":          {labeled: before, installed: after},
+		"it started in the mesh":          {start: (*servicesNode).add},
+		"its opt-out was removed":         {start: func(n *servicesNode, _ model.Workload) { n.observe(newServicesWorkload(nil, false)) }},
+		"a policy kept it out":            {start: func(n *servicesNode, w model.Workload) { w.Services.BlockingRule = "a policy"; n.observe(w) }},
+		"the policies were not yet known": {start: func(n *servicesNode, w model.Workload) { w.Isolation.Pending = true; n.observe(w) }, isLate: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runWith15009(t, func(n *servicesNode) {
-				tt.start(n)
-				n.m.late.reset = func(model.Pod) (int, error) {
-					n.change(func() { n.log = append(n.log, "reset with capture "+n.captured) })
-					return 1, nil
+				n.watchResets(tt.installed)
+				w := newServicesWorkload(nil, true)
+				w.Started, w.Services.Since = started, tt.labeled
+				if tt.start != nil {
+					tt.start(n, w)
 				}
-				n.observe(asking)
+				n.observe(w)
 				for i, want := range []int{1, 2, 2} {
 					if !tt.isLate {
 						want = 0
 					}
 					n.sweep()
-					if got := n.countEvents("reset with capture on unnamed"); got != want {
+					if got := n.countEvents("reset with capture on unnamed"); got != want || n.countEvents("reset to 10.96.0.1:80") != want {
 						n.t.Errorf("%d resets after sweep %d, want %d: %q", got, i, want, n.listEvents())
 					}
 					time.Sleep(n.m.cfg.SweepInterval) // fake time
@@ -107,30 +95,79 @@ func TestLatePodsAreReset(t *testing.T) {
 	}
 }
 
-// The failure of an ADD is forgotten when the pod, which the plugin started anyway, joins or no longer asks for the mesh.
-func TestFailedAddIsCleared(t *testing.T) {
-	t.Parallel()
-	for cause, setFailure := range map[string]func(*world, error){
-		"Envoy":  func(w *world, err error) { w.missing = map[bool]string{true: "no Envoy"}[err != nil] },
-		"signer": func(w *world, err error) { w.signErr = err },
-		"map":    func(w *world, err error) { w.servicesErr = err },
-	} {
-		for _, joins := range []bool{true, false} {
-			t.Run(fmt.Sprint(cause, ", joins ", joins), func(t *testing.T) {
-				runOnNode(t, func(n *servicesNode) {
-					n.o.set(newServicesWorkload(nil, true))
-					n.change(func() { setFailure(n.world, errors.New("unavailable")) })
-					if err := n.tryAdd(); err == nil || len(n.m.UnmeshedPods()) != 1 {
-						n.t.Fatalf("ADD: %v; problems %v", err, n.m.UnmeshedPods())
-					}
-					n.change(func() { setFailure(n.world, nil) })
-					n.observe(newServicesWorkload(nil, joins))
-					n.sweep()
-					if got := listProblems(n.m); len(got)+len(n.m.UnmeshedPods()) > 0 || joins != (len(n.m.Pods()) == 1) {
-						n.t.Errorf("problems %q, %v; attached %v", got, n.m.UnmeshedPods(), attachedIDs(n.m))
-					}
-				})
-			})
+// A pod loses its plaintext connections to the destinations that the node has learned since the pod joined, and no others. While
+// Envoy is down, it keeps them.
+func TestConnectionsToNewDestinationsAreReset(t *testing.T) {
+	runOnNode(t, func(n *servicesNode) {
+		f, beforeLabel := n.watchResets(time.Time{}), time.Now()
+		n.observe(newServicesWorkload(nil, false))
+		n.observe(newServicesWorkload(nil, true))
+		n.sweep()
+		f.learned = map[netip.AddrPort]time.Time{
+			netip.MustParseAddrPort("10.96.0.1:80"): time.Now(), netip.MustParseAddrPort("10.96.0.1:81"): beforeLabel,
+			netip.MustParseAddrPort("10.1.0.7:0"): time.Now(),
 		}
+		for _, tt := range []struct {
+			missing string
+			want    []string
+		}{{"no Envoy", nil}, {"", []string{"reset to 10.96.0.1:80", "reset to 10.1.0.7:5432"}}} {
+			n.change(func() { n.missing = tt.missing })
+			n.sweep()
+			got := slices.DeleteFunc(n.listEvents(), func(e string) bool { return !strings.HasPrefix(e, "reset ") })
+			if !slices.Equal(got, tt.want) {
+				n.t.Errorf("missing %q: got %q, want %q", tt.missing, got, tt.want)
+			}
+		}
+	})
+}
+
+// A labeled pod does not start while anything is missing, and its problem starts with the cause. The next ADD clears the problem.
+func TestLabeledPodWaits(t *testing.T) {
+	t.Parallel()
+	failure := errors.New("the cause")
+	for name, tt := range map[string]struct {
+		edit  func(*world, *model.Workload)
+		cause string
+	}{
+		"Envoy":      {func(w *world, _ *model.Workload) { w.missing = "the cause" }, "the cause"},
+		"signer":     {func(w *world, _ *model.Workload) { w.signErr = failure }, "the cause"},
+		"map":        {func(w *world, _ *model.Workload) { w.servicesErr = failure }, "the node's map of Kubernetes Services is incomplete"},
+		"API server": {func(w *world, _ *model.Workload) { w.storeErr = failure }, "the cause"},
+		"annotation": {func(_ *world, w *model.Workload) {
+			w.Annotations = map[string]string{annotation.KeyExcludePorts: "3306,"}
+		}, annotation.KeyExcludePorts},
+		"port": {func(_ *world, w *model.Workload) { w.Services.ContainerPorts = []uint16{15003} }, "it serves port 15003"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runOnNode(t, func(n *servicesNode) {
+				w := newServicesWorkload(nil, true)
+				w.Running = false
+				n.change(func() { tt.edit(n.world, &w) })
+				n.observe(w)
+				err := tryAdd(n.t, n.m, n.o.sandboxes[0])
+				problems := n.m.problems.List(w.ObjectUID)
+				if err == nil || len(n.m.Pods())+len(n.published) > 0 || len(problems) != 1 || !strings.HasPrefix(problems[0].String(), tt.cause) {
+					n.t.Fatalf("ADD: %v; attached %v; problems %q", err, attachedIDs(n.m), problems)
+				}
+				n.change(func() { n.missing, n.signErr, n.servicesErr, n.storeErr = "", nil, nil, nil })
+				n.add(newServicesWorkload(nil, true))
+				if got := listProblems(n.m); len(got) > 0 || n.published[keyOf("c1").String()].Metadata[model.FromStartKey] != "true" {
+					n.t.Errorf("problems %q; records %v", got, n.published)
+				}
+			})
+		})
 	}
+}
+
+// A pod that the watch has not delivered waits if the stored lists or the API server say that it asks for the mesh.
+func TestUnknownPodWaits(t *testing.T) {
+	runOnNode(t, func(n *servicesNode) {
+		for namespace, waits := range map[string]bool{"default": false, "vault": true, "just-labeled": true} {
+			req := addRequest("c1", "payments-1", "10.1.0.2", nil)
+			req.CniArgs[cniv1.ArgNamespace] = namespace
+			if err := tryAdd(n.t, n.m, req); (err != nil) != waits || waits && KindOf(err) != NotReady {
+				n.t.Errorf("in namespace %s: %v", namespace, err)
+			}
+		}
+	})
 }

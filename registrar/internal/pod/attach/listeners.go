@@ -54,7 +54,7 @@ func (l *podListeners) registerPod(ctx context.Context, a *attachment, observe f
 	change := held != pod.Identity
 	if change {
 		if err := l.identities.Ensure(ctx, pod.Identity); err != nil {
-			return false, &Error{Kind: NotReady, Err: certificateError{fmt.Errorf("no certificate for %s: %w", pod.Identity.SPIFFE(), err)}}
+			return false, &Error{Kind: NotReady, Err: certificateError{err}}
 		}
 	}
 	if l.tap != nil {

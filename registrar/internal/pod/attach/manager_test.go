@@ -78,7 +78,7 @@ func TestAddFailsAndUndoes(t *testing.T) {
 		want string
 	}{
 		{"no Envoy", func(w *world) { w.missing = "Envoy is not connected" }, "Envoy is not connected"},
-		{"no certificate", func(w *world) { w.signErr = errors.New("signer is unavailable") }, "no certificate for spiffe://aether.internal/ns/default/sa/payments: signer is unavailable"},
+		{"no certificate", func(w *world) { w.signErr = errors.New("signer is unavailable") }, "signer is unavailable"},
 		{"listeners not accepted", func(w *world) { w.noListeners = true }, "the node's Envoy has not accepted the pod's listeners"},
 		{"not listening", func(w *world) { w.neverListens = true }, "acknowledged but not listening yet (15008, 15002)"},
 		{"secrets not accepted", func(w *world) { w.noSecrets = true }, "the node's Envoy has not accepted the pod's certificates"},

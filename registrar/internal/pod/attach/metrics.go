@@ -75,7 +75,7 @@ func classifyOutcome(meshed bool, err error) string {
 	switch KindOf(err) {
 	case BadInput:
 		return outcomeRefused
-	case NotReady, Protected:
+	case NotReady:
 		return outcomeNotReady
 	case NotFound, Internal:
 	}

@@ -60,7 +60,7 @@ func (p *missedPods) wakeAdoption(w model.Workload) {
 }
 
 // shouldBeMeshed reports whether an unattached pod should be attached. If the pod asks for the mesh but cannot join, it
-// tells the owner why. For a pod that is not running yet, the kubelet reports the failed ADD.
+// tells the owner why. A pod that is not running yet gets the error of its ADD.
 func (p *missedPods) shouldBeMeshed(w model.Workload) bool {
 	if w.Ending != model.Living {
 		p.problems.Clear(w)

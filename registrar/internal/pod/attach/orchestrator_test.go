@@ -35,6 +35,10 @@ func (o *fakeOrchestrator) Lookup(ctx context.Context, namespace, name, uid stri
 	return model.Workload{}, ctx.Err()
 }
 
+func (o *fakeOrchestrator) IsLabeled(_ context.Context, namespace, _ string) (bool, error) {
+	return namespace == "just-labeled", nil
+}
+
 func (o *fakeOrchestrator) Known(namespace, name, uid string) (model.Workload, bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -116,7 +120,7 @@ func restartManager(t *testing.T, w *world, m *Manager) (*fakeOrchestrator, *Man
 func joinCluster(m *Manager) *fakeOrchestrator {
 	o := &fakeOrchestrator{pods: map[string]model.Workload{}}
 	m.cfg.Workloads, m.cfg.Sandboxes, m.cfg.Reporter = o, o, o
-	m.cfg.IsProtected = protected.List{"vault"}.Covers
+	m.cfg.IsListed = protected.List{"vault"}.Covers
 	m.problems = problems.NewTracker(m.log, o)
 	m.cfg.Bypass = []string{"kube-system"}
 	applyConfig(m)

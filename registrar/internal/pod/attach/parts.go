@@ -1,8 +1,6 @@
 package attach
 
 import (
-	"time"
-
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/admission"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/inbound"
@@ -22,7 +20,7 @@ type parts struct {
 	listeners     *podListeners
 	enforcer      *enforcer
 	ports         *portUpdater
-	late          *latePods
+	late          *lateResets
 	transitions   *transitions
 	strays        *strayCaptures
 	missed        *missedPods
@@ -35,7 +33,7 @@ func newParts(cfg Config, pods *table, tracker *problems.Tracker, tasks *backgro
 		rules: admission.Rules{
 			TrustDomain: cfg.TrustDomain, ServiceRanges: cfg.ServiceRanges, Bypass: cfg.Bypass, ProbeServices: cfg.ProbeServices, PortMode: cfg.PortMode,
 		},
-		workloads: cfg.Workloads, isProtected: cfg.IsProtected, now: cfg.Now,
+		workloads: cfg.Workloads, isListed: cfg.IsListed, now: cfg.Now,
 	}
 	p.prerequisites = &prerequisites{probe: cfg.Probe, mesh: cfg.Mesh, names: cfg.Names}
 	p.files = &pluginFiles{netnsDir: cfg.NetnsDir, spoolDir: cfg.SpoolDir, table: pods, pins: cfg.Pins, log: cfg.Log, now: cfg.Now}
@@ -59,9 +57,9 @@ func newParts(cfg Config, pods *table, tracker *problems.Tracker, tasks *backgro
 		table: pods, keys: p.keys, admitter: p.admitter, listeners: p.listeners, captures: p.captures, enforcer: p.enforcer,
 		endpoints: p.endpoints, problems: tracker, tasks: tasks, log: cfg.Log, drainWait: cfg.DrainWait,
 	}
-	p.late = &latePods{
-		table: pods, admitter: p.admitter, files: p.files, mesh: cfg.Mesh, listLabeled: cfg.listLabeled, reset: cfg.ResetPlaintext,
-		repeatDelay: cfg.SweepInterval, log: cfg.Log, now: cfg.Now, starts: map[podID]podStart{}, joined: map[model.AttachmentKey]time.Time{},
+	p.late = &lateResets{
+		table: pods, rules: p.admitter.rules, mesh: cfg.Mesh, registry: cfg.Registry, plaintext: cfg.Plaintext,
+		repeatDelay: cfg.SweepInterval, log: cfg.Log, now: cfg.Now, stayedOut: map[string]bool{},
 	}
 	p.transitions = &transitions{
 		table: pods, keys: p.keys, admitter: p.admitter, prerequisites: p.prerequisites, listeners: p.listeners,

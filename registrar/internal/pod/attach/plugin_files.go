@@ -49,18 +49,12 @@ func (p *pluginFiles) isAddInProgress(e spool.Entry) bool {
 // startedSince reports whether the plugin's note says that the pod started unmeshed after at. After a failed ADD, the
 // plugin sends an ordinary DEL and then writes that note.
 func (p *pluginFiles) startedSince(key *cniv1.Attachment, at time.Time) bool {
-	note := p.readUnmeshed(key)
-	return note != nil && time.Unix(0, note.GetUnixNanos()).After(at)
-}
-
-// readUnmeshed returns the plugin's note that the pod started unmeshed, or nil.
-func (p *pluginFiles) readUnmeshed(key *cniv1.Attachment) *cniv1.Note {
 	name, err := spool.Name(key, spool.Unmeshed)
 	if err != nil {
-		return nil
+		return false
 	}
 	note, _ := spool.Read(p.spoolDir, name) // scanNotes reports an unreadable note
-	return note
+	return note != nil && time.Unix(0, note.GetUnixNanos()).After(at)
 }
 
 // isDelSpooled reports whether the spool holds a DEL for the attachment. The next sweep applies it.

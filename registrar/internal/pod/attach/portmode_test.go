@@ -107,7 +107,7 @@ func TestMoveWaitsForRules(t *testing.T) {
 }
 
 // With 15009, a running pod joins although it listens on port 15007. Its record then states no value. With target,
-// it leaves, so that its callers use plaintext instead of failing.
+// it stays, because its callers would otherwise use plaintext.
 func TestMarkedPortInUse(t *testing.T) {
 	runOnMovingNode(t, model.PortMode15009, func(n *movingNode) {
 		n.own = []uint16{port.ServicesMarked}
@@ -117,7 +117,7 @@ func TestMarkedPortInUse(t *testing.T) {
 		n.expectInbound("[15009] accepted [] retired [] record ")
 		n.expectReports("MeshPortInUse: the pod serves port 15007")
 		n.move(model.PortModeTarget, newServicesWorkload(multiPort(), true))
-		n.expectState("standby", healthyPorts+" plain")
+		n.expectState("on", healthyPorts+" true")
 	})
 }
 

@@ -29,9 +29,6 @@ func (m *Manager) Restore(ctx context.Context) error {
 	if !wiped && (m.store.records.MayBeIncomplete() || string(mark) == lostMark) {
 		m.strays.setStateLost(true)
 	}
-	if wiped { // also after an uninstallation, but that removes the list
-		m.late.recordBoot()
-	}
 	m.replayDeleted(ctx)
 	m.changeTrustDomain()
 	m.recoverFromNotes(ctx)

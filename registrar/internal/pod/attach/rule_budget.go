@@ -25,7 +25,7 @@ func checkRuleBudget(budget RuleBudget, d admission.Decision) error {
 		return nil
 	}
 	if why := budget.ExplainRefusedRule(d.Pod); !why.IsZero() {
-		return &Error{Kind: Protected, Err: fmt.Errorf("%w: %w", admission.ErrRuleRefused, why)}
+		return &Error{Kind: NotReady, Err: fmt.Errorf("%w: %w", admission.ErrRuleRefused, why)}
 	}
 	return nil
 }

@@ -33,7 +33,7 @@ func TestRefusedRuleStopsNewPod(t *testing.T) {
 		for room := range 2 {
 			budget.room = room
 			err := tryAdd(n.t, n.m, addRequest("c1", "payments-1", "10.1.0.2", nil))
-			if KindOf(err) != Protected || len(n.m.Pods()) > 0 || (len(n.takeTrace()) > 0) != (room > 0) {
+			if KindOf(err) != NotReady || len(n.m.Pods()) > 0 || (len(n.takeTrace()) > 0) != (room > 0) {
 				n.t.Errorf("room %d: error %v, pods %v", room, err, n.m.Pods())
 			}
 			if waiting := n.m.UnmeshedPods(); len(waiting) != 1 || waiting[0].Problems[0].Reason != model.ReasonRuleRefused {

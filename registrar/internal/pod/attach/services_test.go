@@ -23,7 +23,7 @@ func TestAddAndDelForServices(t *testing.T) {
 		n.dnsErr = errors.New("the pod must not need mesh DNS")
 		n.add(newServicesWorkload(nil, true))
 		n.expectTrace("listeners on unnamed", "confirmed", "map", "record true")
-		if ep := n.listEndpoints()["c1-eth0"]; ep.Service.Name != "web" || ep.Identity.Account != "till" || len(ep.Metadata) != 3 {
+		if ep := n.listEndpoints()["c1-eth0"]; ep.Service.Name != "web" || ep.Identity.Account != "till" || ep.Metadata[model.FromStartKey] == "" || len(ep.Metadata) != 4 {
 			n.t.Errorf("the record is %+v", ep)
 		}
 		n.connected = 1 << 30
@@ -62,7 +62,7 @@ func TestRepeatedAddForServices(t *testing.T) {
 				n.add(w)
 				n.expectTrace("listeners "+name, "confirmed", "map")
 				n.add(newServicesWorkload(annotations, false))
-				want.Services.State = model.ServicesStandby
+				want.Services.State, want.Services.FromStart = model.ServicesStandby, false
 				if d := diffPods(want, n.getMeshed()); d != "" {
 					n.t.Errorf("-want +got:\n%s", d)
 				}
@@ -128,8 +128,8 @@ func TestPortsChangeWithServices(t *testing.T) {
 		setPorts("none")
 		n.expectState("on", "true")
 		setPorts(fmt.Sprint(port.ServicesInbound))
-		n.expectState("standby", "plain")
-		n.expectReports("NotMeshed: the pod does not use the mesh for Kubernetes Services: it serves port 15009")
+		n.expectState("on", "true")
+		n.expectReports("InvalidAnnotation: the pod stays in the mesh, but a new one cannot start: it serves port 15009")
 		if n.countEvents("withdraw c1-eth0") > 0 {
 			n.t.Error("the record was withdrawn")
 		}

@@ -59,7 +59,7 @@ func TestNewPodWaitsForCertificate(t *testing.T) {
 	if m.Add(t.Context(), addRequest("c1", "payments-1", "10.1.0.2", multiPort()), func(admission.Decision) error { return nil }) == nil {
 		t.Fatal("the pod was added without a certificate")
 	}
-	wantWaiting(t, m, "no certificate for")
+	wantWaiting(t, m, "denied: the pod cannot start")
 }
 
 // A pod of the previous registrar waits if the new one cannot get its certificate.

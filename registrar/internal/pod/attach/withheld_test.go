@@ -97,7 +97,8 @@ func TestNotStarted(t *testing.T) {
 	if err := m.Add(t.Context(), request, func(admission.Decision) error { return nil }); err == nil {
 		t.Fatal("Add succeeds without a certificate")
 	}
-	if why, _ := m.WhyOutside(m.Outside()[0], "none"); !strings.HasPrefix(why.String(), "the pod cannot start: no certificate for ") || !strings.HasSuffix(why.String(), "the signer is unavailable") {
+	const want = "the signer is unavailable: the pod cannot start"
+	if why, _ := m.WhyOutside(m.Outside()[0], "none"); why.String() != want {
 		t.Errorf("got %s", why)
 	}
 	w.signErr = nil

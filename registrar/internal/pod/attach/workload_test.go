@@ -3,6 +3,7 @@ package attach
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -42,7 +43,7 @@ func TestAddressOfAService(t *testing.T) {
 	for range 3 {
 		m.Sweep(t.Context())
 	}
-	if len(o.reports) != 1 || !strings.Contains(o.reports[0], model.ReasonInvalid+": the pod is not in the mesh: "+strings.Replace(want, ": change", "; change", 1)) {
+	if len(o.reports) != 2 || !strings.Contains(o.reports[1], model.ReasonInvalid+": the pod is not in the mesh: "+strings.Replace(want, ": change", "; change", 1)) {
 		t.Errorf("reports: %q", o.reports)
 	}
 	if len(w.listEvents()) != 0 {
@@ -60,7 +61,7 @@ func TestUnknownPod(t *testing.T) {
 		w, o, m := setupCluster(t)
 		o.unsynced = true
 		err := m.Add(t.Context(), addRequest("c1", "payments-1", "10.1.0.2", multiPort()), func(admission.Decision) error { return nil })
-		if KindOf(err) != NotReady || !strings.Contains(err.Error(), "ServiceAccount is not known") {
+		if KindOf(err) != NotReady || !errors.Is(err, admission.ErrNotYet) {
 			t.Errorf("a pod that asks for the mesh: %v", err)
 		}
 		var got admission.Decision
@@ -332,6 +333,8 @@ func (r delayedRegistry) Publish(ctx context.Context, ep model.Endpoint) error {
 type tableRegistry struct{ *registry.Table }
 
 func (r tableRegistry) Publish(_ context.Context, ep model.Endpoint) error { return r.Upsert(ep) }
+
+func (tableRegistry) AwaitStored(context.Context, string) error { return nil }
 
 func (r tableRegistry) Withdraw(_ context.Context, uid string, generation uint64) error {
 	return r.Delete(uid, generation)

@@ -70,6 +70,11 @@ func (s *Server) Add(req *cniv1.AddRequest, stream cniv1.RegistrarService_AddSer
 	if err != nil {
 		s.log.Warn("ADD refused", "container", req.GetAttachment().GetContainerId(), "pod", req.GetCniArgs()[cniv1.ArgName], "error", err)
 	}
+	// Only a pod that asks for the mesh can fail. The plugin would take these codes for an unavailable registrar, and start the pod
+	// if its lists are out of date.
+	if code := status.Code(toStatus(err)); code == codes.Unavailable || code == codes.Internal {
+		return status.Error(codes.Aborted, err.Error())
+	}
 	return toStatus(err)
 }
 
@@ -164,8 +169,6 @@ func toStatus(err error) error {
 		return status.Error(codes.InvalidArgument, err.Error())
 	case attach.NotReady:
 		return status.Error(codes.Unavailable, err.Error())
-	case attach.Protected:
-		return status.Error(codes.Aborted, err.Error())
 	case attach.NotFound:
 		return status.Error(codes.NotFound, err.Error())
 	case attach.Internal:

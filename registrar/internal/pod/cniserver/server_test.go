@@ -110,7 +110,6 @@ func TestCodes(t *testing.T) {
 	}{
 		{"bad annotation", &attach.Error{Kind: attach.BadInput, Err: errors.New("endpoint.aether.io/port=\"0\"")}, codes.InvalidArgument},
 		{"not ready", &attach.Error{Kind: attach.NotReady, Err: errors.New("no Envoy")}, codes.Unavailable},
-		{"protected", &attach.Error{Kind: attach.Protected, Err: errors.New("no Envoy")}, codes.Aborted},
 		{"wrapped", fmt.Errorf("add: %w", &attach.Error{Kind: attach.NotReady, Err: errors.New("no Envoy")}), codes.Unavailable},
 		{"status of another program", &attach.Error{Kind: attach.NotReady, Err: fmt.Errorf("no certificate: %w", status.Error(codes.PermissionDenied, "no delegate"))}, codes.Unavailable},
 		{"not registered", &attach.Error{Kind: attach.NotFound, Err: errors.New("unknown")}, codes.NotFound},
@@ -121,8 +120,12 @@ func TestCodes(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			c := startServer(t, fakeAttachments{err: tt.err})
 			_, err := callAdd(wait.Context(t), c, newRequest())
-			if status.Code(err) != tt.want || !strings.Contains(status.Convert(err).Message(), tt.err.Error()) {
-				t.Errorf("ADD: %v, want %s with %q", err, tt.want, tt.err)
+			want := tt.want
+			if want == codes.Unavailable || want == codes.Internal {
+				want = codes.Aborted // the plugin must not start the pod
+			}
+			if status.Code(err) != want || !strings.Contains(status.Convert(err).Message(), tt.err.Error()) {
+				t.Errorf("ADD: %v, want %s with %q", err, want, tt.err)
 			}
 			if _, err := c.Del(t.Context(), &cniv1.DelRequest{Attachment: newRequest().GetAttachment(), Network: "podnet"}); status.Code(err) != tt.want {
 				t.Errorf("DEL: %v, want %s", err, tt.want)

@@ -35,6 +35,19 @@ func (f Filter) ResetRefused(path string) (int, error) {
 	return count, nil
 }
 
+// ResetFrom is like ResetRefused for the connections from the selected clients, but spares those that the pod may have dialed. It
+// uses only MeshPorts.
+func (f Filter) ResetFrom(path string, selects func(client netip.Addr) bool) (count int, err error) {
+	incoming, _, err := f.findPlaintext(connection.List, path, func(c connection.Open, _ uint16) bool { return selects(c.Remote.Addr()) })
+	if len(incoming) > 0 {
+		count, err = resetOrBlock(path, incoming)
+	}
+	if err != nil && !errors.Is(err, netns.ErrGone) {
+		return count, fmt.Errorf("reset incoming plaintext connections: %w", err)
+	}
+	return count, nil
+}
+
 func resetOrBlock(path string, connections []connection.Open) (int, error) {
 	count, err := connection.ResetAll(path, connections)
 	if !errors.Is(err, connection.ErrResetUnsupported) {

@@ -2,6 +2,8 @@ package problems
 
 import (
 	"cmp"
+	"context"
+	"errors"
 	"log/slog"
 	"maps"
 	"slices"
@@ -142,14 +144,14 @@ func (t *Tracker) SetNotAdopted(missed []model.Workload, why model.Problem) {
 	}
 }
 
-// SetAddResult shows in the status why a pod's ADD failed, or clears that if err is nil. It writes no event, because
-// the kubelet already reports the error.
+// SetAddResult reports why a pod's ADD failed, or clears that if err is nil. The kubelet's own event has the cause only at its end.
 func (t *Tracker) SetAddResult(w model.Workload, err error) {
-	if err == nil {
+	switch {
+	case err == nil:
 		t.Set(w, categoryStart)
-		return
+	case !errors.Is(err, context.Canceled): // the runtime has given up the sandbox
+		t.Report(w, categoryStart, admission.NotStarted(err)...)
 	}
-	t.Set(w, categoryStart, admission.NotStarted(err)...)
 }
 
 // Clear removes all problems of a pod.

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -36,7 +37,7 @@ func (c *cluster) awaitServices(p *corev1.Pod, want model.WorkloadServices) {
 		defer c.mu.Unlock()
 		for _, w := range slices.Backward(c.received) {
 			if w.ObjectUID == string(p.UID) {
-				return cmp.Diff(want, w.Services)
+				return cmp.Diff(want, w.Services, cmpopts.IgnoreFields(want, "Since"))
 			}
 		}
 		return "the sink has not received " + p.Name
@@ -73,7 +74,7 @@ func TestServicesPrecedence(t *testing.T) {
 		{plain, withServices("false"), withServices("true"), want{Asks: true, Own: true}},
 		{invalid, withServices("true"), nil, want{Asks: true, Own: true}},
 		{invalid, nil, nil, want{Invalid: notBoolean.WithEffect("label of the namespace")}},
-		{labeled, nil, withServices("yes"), want{Invalid: notBoolean.WithEffect("annotation of the pod")}},
+		{labeled, nil, withServices("yes"), want{Asks: true, Invalid: notBoolean.WithEffect("annotation of the pod")}},
 		{labeled, unmanaged, withServices("true"), want{OptOut: annotation.KeyManaged}},
 		{labeled, nil, unmanaged, want{OptOut: annotation.KeyManaged}},
 		{labeled, unmanaged, map[string]string{annotation.KeyPorts: "80"}, want{Asks: true}},

@@ -30,7 +30,7 @@ spec: {template: {metadata: {labels: {aether.io/managed: "false"}}}}
 kind: StatefulSet
 metadata: {name: dotted, namespace: shop}
 spec:
-  template: {spec: {serviceAccountName: a.b}} # error: the pod cannot start: the pod's ServiceAccount "a.b" cannot name its service
+  template: {spec: {serviceAccountName: a.b}} # error: the pod's ServiceAccount "a.b" cannot name its service
 ---
 kind: Namespace
 metadata: {name: shop, labels: {aether.io/managed: "true"}}
@@ -81,7 +81,7 @@ metadata:
 kind: Pod
 metadata:
   name: reserved
-  labels: {aether.io/services: "true"} # warning: it serves port 15009
+  labels: {aether.io/services: "true"} # error: it serves port 15009, which the mesh reserves: the pod cannot start
 spec: {containers: [{ports: [{containerPort: 15009}]}]}
 ---
 {kind: Pod, metadata: {name: a, annotations: {endpoint.aether.io/port: "80"}}} # warning: if they are applied to the same namespace, Pod a and Pod b share

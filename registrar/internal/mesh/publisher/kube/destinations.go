@@ -17,6 +17,8 @@ type Destinations interface {
 	Update(changes map[netip.AddrPort]model.Destination) error
 	// Replace sets all entries, and deletes the others.
 	Replace(all map[netip.AddrPort]model.Destination) error
+	// Read returns all entries.
+	Read() (map[netip.AddrPort]model.Destination, error)
 }
 
 // openTimeout limits how long a Service port's entry waits for Envoy to acknowledge the port's endpoints.
@@ -34,6 +36,8 @@ type destinationState struct {
 	complete bool
 	// changed is closed and replaced when complete is set.
 	changed chan struct{}
+	// learned holds the result of TakeNewDestinations.
+	learned map[netip.AddrPort]time.Time
 	// err is the result of the last write, and failures counts the failed writes.
 	err      error
 	failures int
@@ -94,7 +98,7 @@ func (p *Publisher) planWrite(ctx context.Context) func() error {
 		all := p.engine.Destinations()
 		p.clusters.closeRefused(all)
 		d.written, d.pending = true, map[netip.AddrPort]model.Destination{}
-		return func() error { return p.cfg.Destinations.Replace(all) }
+		return func() error { return p.replaceDestinations(all) }
 	case len(d.pending) == 0:
 		return nil
 	}

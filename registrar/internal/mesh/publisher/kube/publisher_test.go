@@ -29,6 +29,10 @@ func (m memoryDestinations) Replace(all map[netip.AddrPort]model.Destination) er
 	return m.Update(all)
 }
 
+func (m memoryDestinations) Read() (map[netip.AddrPort]model.Destination, error) {
+	return maps.Clone(m), nil
+}
+
 // newSynced returns a Publisher with a local pod and an empty registry. The tests that need an xDS client are in
 // package publisher.
 func newSynced(t *testing.T, kernel Destinations) *Publisher {

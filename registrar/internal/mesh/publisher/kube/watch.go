@@ -13,9 +13,16 @@ type watchState struct {
 	cancel context.CancelFunc
 	// servicesListed and slicesListed are set once the first complete list has arrived.
 	servicesListed, slicesListed bool
+	// isConfirmed is set once the endpoints of those lists are confirmed. confirmErr is the result of the last attempt.
+	isConfirmed bool
+	confirmErr  error
 }
 
 func (w watchState) isListed() bool { return w.servicesListed && w.slicesListed }
+
+func (w watchState) needsConfirmation() bool {
+	return w.isListed() && !w.isConfirmed || w.confirmErr != nil
+}
 
 // runWatch runs the source while something uses the mesh for Services, until ctx is canceled.
 func (p *Publisher) runWatch(ctx context.Context) {

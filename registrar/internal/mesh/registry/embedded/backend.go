@@ -109,6 +109,9 @@ func newBackend(o Options) *Backend {
 	}
 }
 
+// AwaitStored returns immediately, because no other node reads these records.
+func (b *Backend) AwaitStored(context.Context, string) error { return nil }
+
 // Publish implements registry.Backend.
 func (b *Backend) Publish(ctx context.Context, ep model.Endpoint) error {
 	if err := ctx.Err(); err != nil {

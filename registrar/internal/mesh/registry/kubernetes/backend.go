@@ -97,6 +97,8 @@ type Backend struct {
 	// attached are the UIDs that were passed to Retain and not published yet;
 	// nil before Retain.
 	attached map[string]struct{}
+	// written is closed and replaced when the API server has responded to a write of one of them.
+	written chan struct{}
 	// objects of other nodes.
 	foreign foreignObjects
 	link    link
@@ -145,7 +147,7 @@ func newBackend(o Options) (*Backend, error) {
 	b := &Backend{
 		node: o.Node, host: o.Config.Host, trustDomain: o.TrustDomain, services: o.ServiceRanges, meshName: o.MeshName, log: o.Log, isLeaving: o.Leaving, metrics: newMetrics(),
 		snapshot: snapshot{db: o.DB}, refusedRetryDelay: refusedRetryDelay,
-		ready: make(chan struct{}), closed: make(chan struct{}),
+		ready: make(chan struct{}), closed: make(chan struct{}), written: make(chan struct{}),
 		own: make(map[types.NamespacedName]*ownObject), keys: make(map[string]types.NamespacedName),
 		foreign: newForeignObjects(),
 		link:    link{since: time.Now(), err: errors.New("no response yet")},

@@ -72,9 +72,9 @@ func newClient(config *rest.Config) (*client, error) {
 
 func (c *client) close() { c.http.CloseIdleConnections() }
 
-func (c *client) list(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
+func (c *client) list(ctx context.Context, namespace string, o metav1.ListOptions) (*v1alpha1.ServiceEndpointList, error) {
 	list := &v1alpha1.ServiceEndpointList{}
-	err := c.rest.Get().Resource(v1alpha1.Resource).VersionedParams(&o, c.codec).Do(ctx).Into(list)
+	err := c.rest.Get().Namespace(namespace).Resource(v1alpha1.Resource).VersionedParams(&o, c.codec).Do(ctx).Into(list)
 	return list, err
 }
 

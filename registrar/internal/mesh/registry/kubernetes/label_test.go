@@ -25,10 +25,10 @@ func TestSelectors(t *testing.T) {
 	}
 	found := func(o metav1.ListOptions) string {
 		t.Helper()
-		list, err := c.objects.list(t.Context(), o)
+		list, err := c.objects.list(t.Context(), metav1.NamespaceAll, o)
 		must(t, err)
 		var names []string
-		for _, object := range list.(*v1alpha1.ServiceEndpointList).Items {
+		for _, object := range list.Items {
 			names = append(names, object.Spec.PodName)
 		}
 		return strings.Join(names, " ")

@@ -39,6 +39,8 @@ type ownObject struct {
 	have *v1alpha1.ServiceEndpoint
 	// writing is the content of this registrar's write in progress; nil if there is none.
 	writing *v1alpha1.ServiceEndpointSpec
+	// writeErr is the result of its last write.
+	writeErr error
 	// deleted is the UID of the object that this registrar deleted, until the watch
 	// reports the deletion.
 	deleted types.UID

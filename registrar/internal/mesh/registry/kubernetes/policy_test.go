@@ -89,8 +89,8 @@ func TestPolicy(t *testing.T) {
 		return apierrors.IsForbidden(err) && strings.Contains(err.Error(), "only the registrar of that node may write it, not one of node n2")
 	})
 	wait.Until(t, "the rights work", func() bool {
-		_, err := operator.list(t.Context(), metav1.ListOptions{})
-		_, err2 := registrar1.list(t.Context(), metav1.ListOptions{})
+		_, err := operator.list(t.Context(), metav1.NamespaceAll, metav1.ListOptions{})
+		_, err2 := registrar1.list(t.Context(), metav1.NamespaceAll, metav1.ListOptions{})
 		return err == nil && err2 == nil
 	})
 

@@ -20,7 +20,9 @@ import (
 // runReader lists and watches the objects until ctx is canceled.
 func (b *Backend) runReader(ctx context.Context) {
 	requests := &cache.ListWatch{
-		ListWithContextFunc:  func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) { return b.client.list(ctx, o) },
+		ListWithContextFunc: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
+			return b.client.list(ctx, metav1.NamespaceAll, o)
+		},
 		WatchFuncWithContext: b.client.watch,
 	}
 	kubewatch.NewReflector(v1alpha1.Resource, requests, &v1alpha1.ServiceEndpoint{}, store{b}, b.recordReadResult).RunWithContext(ctx)

@@ -131,7 +131,7 @@ func setUpCluster(tb testing.TB, server *apiservertest.Server, manifests ...stri
 	}
 	c.createNamespace(tb, "shop")
 	wait.Until(tb, "the API server serves ServiceEndpoints", func() bool {
-		_, err := c.objects.list(tb.Context(), metav1.ListOptions{})
+		_, err := c.objects.list(tb.Context(), metav1.NamespaceAll, metav1.ListOptions{})
 		return err == nil
 	})
 	return c
@@ -167,10 +167,10 @@ func (c *cluster) createNamespace(tb testing.TB, name string) {
 // listObjects returns the objects by name.
 func (c *cluster) listObjects(tb testing.TB) map[string]v1alpha1.ServiceEndpoint {
 	tb.Helper()
-	list, err := c.objects.list(tb.Context(), metav1.ListOptions{})
+	list, err := c.objects.list(tb.Context(), metav1.NamespaceAll, metav1.ListOptions{})
 	must(tb, err)
 	objects := map[string]v1alpha1.ServiceEndpoint{}
-	for _, object := range list.(*v1alpha1.ServiceEndpointList).Items {
+	for _, object := range list.Items {
 		objects[object.Name] = object
 	}
 	return objects

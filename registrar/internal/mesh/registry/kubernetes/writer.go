@@ -141,8 +141,9 @@ func (b *Backend) handleApplyResult(ctx context.Context, key types.NamespacedNam
 	default:
 		b.recordWriteFailure(ctx, key, verbApply, err)
 	}
+	b.signalWritten()
 	if o != nil {
-		o.writing = nil
+		o.writing, o.writeErr = nil, err
 		if err == nil {
 			o.labelAt = time.Now().Add(relabelInterval)
 		}

@@ -22,9 +22,10 @@ func newRequestIn(namespace string) *cniv1.AddRequest {
 // Until the API server has listed the namespaces, the previous process's file decides. A damaged file covers every pod.
 func TestProtectedBeforeSync(t *testing.T) {
 	t.Parallel()
-	p := &protectedFile{stateDir: t.TempDir()}
+	dir := t.TempDir()
+	p := newPluginLists(dir, time.Second, slog.New(slog.DiscardHandler))
 	for text, want := range map[string]bool{`["shop"]`: true, `["vault"]`: false, `["va`: true} {
-		apptest.WriteFile(t, protected.Path(p.stateDir), text)
+		apptest.WriteFile(t, protected.Path(dir), text)
 		if got := p.covers(newRequestIn("shop")); got != want {
 			t.Errorf("%s: got %v", text, got)
 		}
@@ -35,7 +36,8 @@ func TestProtectedBeforeSync(t *testing.T) {
 func TestProtectedFileIsWritten(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		p := newProtectedFile(filepath.Join(t.TempDir(), "missing"), time.Second, slog.New(slog.DiscardHandler))
+		dir := filepath.Join(t.TempDir(), "missing")
+		p := &newPluginLists(dir, time.Second, slog.New(slog.DiscardHandler)).protected
 		watches := make(chan func(protected.List))
 		go p.run(t.Context(), func(_ context.Context, fn func(protected.List)) { watches <- fn })
 		deliver := <-watches
@@ -44,17 +46,17 @@ func TestProtectedFileIsWritten(t *testing.T) {
 		if !p.covers(newRequestIn("shop")) {
 			t.Error("the registrar does not use the list")
 		}
-		if err := os.Mkdir(p.stateDir, 0o700); err != nil {
+		if err := os.Mkdir(dir, 0o700); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(p.retryInterval) // fake time
 		synctest.Wait()
-		if list, err := protected.Read(p.stateDir); err != nil || !slices.Equal(list, protected.List{"shop"}) {
+		if list, err := protected.Read(dir); err != nil || !slices.Equal(list, protected.List{"shop"}) {
 			t.Errorf("the file has %q, %v", list, err)
 		}
 		deliver(nil)
 		synctest.Wait()
-		if _, err := os.Stat(protected.Path(p.stateDir)); !os.IsNotExist(err) {
+		if _, err := os.Stat(protected.Path(dir)); !os.IsNotExist(err) {
 			t.Errorf("the file is left: %v", err)
 		}
 	})
