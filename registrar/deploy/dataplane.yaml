@@ -24,6 +24,8 @@ spec:
       serviceAccountName: portolan-dataplane
       automountServiceAccountToken: false
       hostNetwork: true
+      # The dns container kills this pod's Envoy if it hangs.
+      shareProcessNamespace: true
       dnsPolicy: Default
       priorityClassName: system-node-critical
       # When a pod of this DaemonSet is replaced, connections that are still open after this

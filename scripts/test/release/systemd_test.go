@@ -48,7 +48,7 @@ make() { :; }
 `
 
 // With the commands of docs/guides/single-machine.md, systemd runs the mesh from the archive. A call by port works, also after
-// the registrar has crashed, and Envoy's access log reaches the journal.
+// the registrar has crashed and after Envoy has hung, and Envoy's access log reaches the journal.
 func TestSystemdUnits(t *testing.T) {
 	t.Parallel()
 	commands, err := page.JoinScripts(repo.Path("docs/guides/single-machine.md"), "## Set up a pod network", "## Run the mesh with systemd", "## Create two pods")
@@ -63,6 +63,9 @@ curl -sS --retry 100 --retry-delay 1 --retry-all-errors --fail http://127.0.0.1:
 ip netns exec client curl -sS --fail -o /dev/null http://payments.aether.internal:9090/
 ip netns exec client curl -sS -o /dev/null http://payments.aether.internal:7777/
 echo restarts: $(systemctl show --value -p NRestarts portolan-{dns,envoy})
+systemctl kill --signal=STOP portolan-envoy
+until [ "$(systemctl show --value -p NRestarts portolan-envoy)" = 1 ]; do sleep 1; done
+ip netns exec client curl -sS --retry 100 --retry-delay 1 --retry-all-errors --fail -o /dev/null http://payments.aether.internal:9090/
 systemctl stop portolan-{registrar,dns,envoy}
 `
 	dir, err := os.MkdirTemp("", "systemd") //nolint:usetesting // the path of a socket must be short

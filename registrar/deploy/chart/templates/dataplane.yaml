@@ -22,6 +22,7 @@ kind: DaemonSet
       {{- include "portolan.pullSecrets" . }}
       automountServiceAccountToken: false
       hostNetwork: true
+      shareProcessNamespace: true
       dnsPolicy: Default
       priorityClassName: system-node-critical
       terminationGracePeriodSeconds: {{ int $v.dataplane.terminationGracePeriodSeconds }}

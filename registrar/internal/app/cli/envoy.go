@@ -1,12 +1,10 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net/url"
-	"os"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -28,9 +26,6 @@ const (
 	// drainInterval is how often the drain's progress is polled.
 	drainInterval = 500 * time.Millisecond
 )
-
-// envoyAdminEnv is the variable that identifies the Envoy in the container where `registrar envoy` runs.
-const envoyAdminEnv = "ENVOY_ADMIN_PATH"
 
 // envoyConfig holds the flags of `registrar envoy drain`.
 type envoyConfig struct {
@@ -61,9 +56,7 @@ func NewEnvoyCommand(s process.Streams) *cobra.Command {
 		},
 	}
 	cmd.PersistentFlags().StringVar(&c.Socket, "admin-socket", flags.DefaultAdminSocket, "the registrar's admin socket")
-	// Kubernetes expands no variables in the commands of probes and hooks.
-	admin := cmp.Or(os.Getenv(envoyAdminEnv), flags.DefaultEnvoyAdmin)
-	cmd.PersistentFlags().StringVar(&c.Admin, "admin-path", admin, "the Envoy to act on, identified by the --admin-path of its 'registrar bootstrap'; the variable "+envoyAdminEnv+" changes the default")
+	cmd.PersistentFlags().StringVar(&c.Admin, "admin-path", flags.FindEnvoyAdmin(), "the Envoy to act on, identified by the --admin-path of its 'registrar bootstrap'; the variable "+flags.EnvoyAdminEnv+" changes the default")
 	ready := &cobra.Command{
 		Use:   "ready",
 		Short: "succeed if an Envoy serves every pod of the node",
