@@ -75,6 +75,11 @@ func TestAddressing(t *testing.T) {
 	for i := 1; i <= nodes; i++ {
 		here := fmt.Sprintf("node%d", i)
 		client, near := podOnNode(t, callers, here), podOnNode(t, servers, here)
+		lookup := c.inPod(t.Context(), client, "lookup", "-resolv-conf", "/dev/stdin", "kubernetes.default.svc.cluster.local")
+		lookup.Stdin = strings.NewReader("nameserver " + near.Status.PodIP + "\n")
+		if out, _ := lookup.CombinedOutput(); !strings.Contains(string(out), "connection refused") {
+			t.Errorf("%s: a query to a pod without a DNS server got %s", here, out)
+		}
 		for _, row := range []struct {
 			args []string
 			port int
