@@ -31,11 +31,15 @@ type entryList[E any] struct {
 // for entries that are missing or were not read.
 func (l entryList[E]) read(p *parser, key string) (ignored []string) {
 	value := p.annotations[key]
-	if strings.Trim(value, spacing) == "" { // a value with only comments is deliberate
+	if strings.Trim(value, spacing) == "" {
 		p.addError(key, "empty value", "remove the key")
 		return []string{""}
 	}
-	for i, e := range lexList(value, l.continues) {
+	isValid := func(piece string) bool {
+		_, err := l.parse(piece)
+		return err == nil
+	}
+	for i, e := range lexList(value, l.continues, isValid) {
 		if i == MaxLimitEntries {
 			p.addError(key, fmt.Sprintf("only the first %d entries apply", MaxLimitEntries), "remove the others")
 			return append(ignored, "")
@@ -55,6 +59,16 @@ func (l entryList[E]) read(p *parser, key string) (ignored []string) {
 		}
 	}
 	return ignored
+}
+
+// FindComment returns an error if a list of port settings, in a place where the mesh reads it, contains "#". The parsers of these
+// lists skip comments, so that stored values keep their meaning. But YAML can fold a whole list into the line of its first
+// comment. The parsers of all other lists reject "#" themselves.
+func FindComment(key, value string, at Place) *Error {
+	if row := LookupKey(key); row.list != portSettings || row.Places&at == 0 || !strings.Contains(value, "#") {
+		return nil
+	}
+	return &Error{Key: key, Value: value, Problem: `contains "#", which can hide entries`, Fix: "remove it, and put comments outside the value"}
 }
 
 // report adds an error. Its fix is the corrected entry, if that is valid and fits into the message.
@@ -80,7 +94,7 @@ func findTypingError(e listEntry) (cause *access.SyntaxError, guess string) {
 	case strings.ContainsAny(e.text, quotes):
 		return newError("contains quotes", "remove them"), strings.NewReplacer(`"`, "", "'", "", "`", "").Replace(e.text)
 	case !canStartEntry(e.text[0]):
-		return newError(fmt.Sprintf("starts with %q", e.text[:1]), `remove that, or start a comment with "#"`), ""
+		return newError(fmt.Sprintf("starts with %q", e.text[:1]), "remove that, and put comments outside the value"), ""
 	case strings.Contains(e.split, ","):
 		return newError("a comma splits the entry", "remove the comma, or the text after it"), removeSeparators(e.text)
 	case e.split != "":
@@ -93,7 +107,7 @@ func findTypingError(e listEntry) (cause *access.SyntaxError, guess string) {
 func removeSeparators(text string) string {
 	var b strings.Builder
 	for piece := range strings.FieldsFuncSeq(text, func(r rune) bool { return strings.ContainsRune(separators, r) }) {
-		if len(piece)-len(strings.TrimLeft(piece, digits)) != len("000") {
+		if !startsWithGroup(piece) {
 			b.WriteByte(' ')
 		}
 		b.WriteString(piece)

@@ -34,15 +34,18 @@ type listEntry struct {
 type continuation func(before, gap, piece string) bool
 
 // lexList returns the entries of a list.
-func lexList(value string, continues continuation) (entries []listEntry) {
+// isValid reports whether a piece is an entry on its own.
+func lexList(value string, continues continuation, isValid func(piece string) bool) (entries []listEntry) {
 	text := removeComments(value)
 	var first, before span
 	for _, piece := range findPieces(text) {
-		gap := text[before.end:piece.start]
-		if len(entries) > 0 && continues(text[before.start:before.end], gap, text[piece.start:piece.end]) {
+		previous, gap, current := text[before.start:before.end], text[before.end:piece.start], text[piece.start:piece.end]
+		// The comma in "9,100=5" or "80, 8080=5" belongs to the entry's port, and ends no entry.
+		splitsPort := isNumberBeforeComma(previous, gap) && (groupsThousands(previous, gap, current) || before == first && !isValid(previous))
+		if len(entries) > 0 && (splitsPort || continues(previous, gap, current)) {
 			entries[len(entries)-1] = listEntry{text: text[first.start:piece.end], split: gap}
 		} else {
-			entries = append(entries, listEntry{text: text[piece.start:piece.end]})
+			entries = append(entries, listEntry{text: current})
 			first = piece
 		}
 		before = piece
@@ -63,8 +66,8 @@ func ReplacePorts(value string, replace func(uint16) uint16) string {
 	return value
 }
 
-// removeComments removes the text from each "#" to the end of its line. A "#" inside a word stays, because the name of a
-// header or a cookie can contain it.
+// removeComments removes the text from each "#" to the end of its line, unless the "#" is inside a word. Only stored values
+// have comments; see FindComment.
 func removeComments(value string) string {
 	lines := strings.Split(value, "\n")
 	for n, line := range lines {
@@ -134,6 +137,20 @@ func normalizeBlanks(entry string) string {
 // isBareAfterComma reports whether a piece follows a comma and has no "=".
 func isBareAfterComma(gap, piece string) bool {
 	return strings.Contains(gap, ",") && !strings.Contains(piece, "=")
+}
+
+func isNumberBeforeComma(before, gap string) bool {
+	return strings.Trim(before, digits) == "" && strings.Contains(gap, ",")
+}
+
+// groupsThousands reports whether a number and the start of the next piece read as one port with a thousands separator.
+func groupsThousands(number, gap, piece string) bool {
+	return len(number) <= len("65") && gap == "," && startsWithGroup(piece)
+}
+
+// startsWithGroup reports whether text starts with exactly three digits.
+func startsWithGroup(text string) bool {
+	return len(text)-len(strings.TrimLeft(text, digits)) == len("000")
 }
 
 func isDigit(c byte) bool { return '0' <= c && c <= '9' }

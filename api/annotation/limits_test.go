@@ -44,7 +44,7 @@ func TestParseRateLimits(t *testing.T) {
 		{"80=\n90=5", "90=5", []string{`"80=": not an entry`}},
 		{" # 80=1, 90=1; 70=1\n60=1 # was 60=2, 50=1", "60=1", nil},
 		{"# 80=1", "", nil},
-		{"// 80=1, 90=1\n70=1", "70=1", []string{`starts with "/"; remove that, or start a comment with "#"`}},
+		{"// 80=1, 90=1\n70=1", "70=1", []string{`starts with "/"; remove that, and put comments outside the value`}},
 		{" ;\n", "", []string{"empty value; remove the key"}},
 	} {
 		got, errs := ParseRateLimits(c.value, access.Origin{Key: KeyRateLimitPrefix + strings.Repeat("s", 63)}, []uint16{5432})

@@ -150,6 +150,33 @@ func TestTypedValues(t *testing.T) {
 	}
 }
 
+// A comma in an entry's port makes the whole entry invalid. A comma between two entries does not.
+func TestCommaInPort(t *testing.T) {
+	t.Parallel()
+	const fault = " from=mesh abort=503" + someEnd
+	for _, tt := range []struct{ key, value, same, fix string }{
+		{KeyRateLimit, "9,100=5", "", `write "9100=5"`},
+		{KeyRateLimit, "80=1; 9,100 each=5", "80=1", `write "9100 each=5"`},
+		{KeyRateLimit, "80=1,9,100=5; 90=1", "90=1", "remove the comma"},
+		{KeyRateLimit, "80, 8080=5", "", "remove the comma"},
+		{KeyRateLimit, "80=1,500, 9090=5", "9090=5", `write "80=1500"`},
+		{KeyRateLimit, "80=5,100=5", "80=5; 100=5", ""},
+		{KeyFault, "9,100" + fault, "", `write "9100 from=mesh`},
+		{KeyLoadBalancing, "9,100=least-request", "", `write "9100=least-request"`},
+		{KeySlowStart, "10,250=30s", "", `write "10250=30s"`},
+		{KeyEjectAfter, "9,100=5", "", `write "9100=5"`},
+		{KeyEjectAfter, "9, 100=5", "9; 100=5", ""},
+		{KeyEjectAfter, "5,8080=3", "5; 8080=3", ""},
+		{KeyFailover, "9,100=mesh-a", "", `write "9100=mesh-a"`},
+	} {
+		got, invalid := readList(tt.key, tt.value)
+		want, _ := readList(tt.key, tt.same)
+		if !slices.Equal(got, want) || (len(invalid) == 0) != (tt.fix == "") || !strings.Contains(invalid.Error(), tt.fix) {
+			t.Errorf("%s=%q: got %q and the errors %q, want %q and %q", tt.key, tt.value, got, invalid.Error(), want, tt.fix)
+		}
+	}
+}
+
 // In every list, a comment changes nothing, messages fit on a line, and a valid value can be written with other separators.
 func FuzzLexList(f *testing.F) {
 	for _, values := range validLists {

@@ -36,6 +36,9 @@ func (k Key) replacePorts(meant map[uint16][]uint16) (value string, ok bool) {
 // suggestCommand returns a colon and the command that stores the result of replacePorts, or "" if there is none.
 func (k Key) suggestCommand(meant map[uint16][]uint16) string {
 	value, ok := k.replacePorts(meant)
+	if strings.Contains(value, "#") { // the API server would reject the command
+		return ""
+	}
 	if command := k.formatCommand(value); ok && command != "" && len(command) <= maxCommandBytes {
 		return ": " + command
 	}

@@ -156,5 +156,5 @@ func reviewServiceKey(s model.KubeService, k Key, parse func(value string) annot
 			}
 		}
 	}
-	return reportInvalid(k.Object, invalid)
+	return append(k.reviewComment(), reportInvalid(k.Object, invalid)...)
 }

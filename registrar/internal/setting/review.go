@@ -107,6 +107,7 @@ func Review(n Namespace) (found []model.Problem) {
 		found = append(found, reportIgnored(referToService(s), "the label ", invalid)...)
 	}
 	for _, k := range n.listKeys() {
+		found = append(found, k.reviewComment()...)
 		found = append(found, n.reviewPorts(k)...)
 		if n.Scope != SomeWorkloads || !k.isOnNamespace() {
 			continue
@@ -149,6 +150,21 @@ func (k Key) report(reason string, severity model.Severity, detail, fix string) 
 	p := model.NewKeyProblem(reason, severity, &annotation.Error{Key: k.Name, Value: k.Value, Problem: detail, Fix: fix})
 	p.Object = k.Object
 	return p
+}
+
+// reviewComment reports a list with a comment. Its other entries still apply.
+func (k Key) reviewComment() []model.Problem {
+	at := annotation.PodAnnotation
+	switch k.Object.Kind {
+	case kindNamespace:
+		at = annotation.NamespaceAnnotation
+	case kindService:
+		at = annotation.ServiceAnnotation
+	}
+	if err := annotation.FindComment(k.Name, k.Value, at); err != nil {
+		return []model.Problem{k.report(model.ReasonInvalid, model.SeverityError, err.Problem, err.Fix)}
+	}
+	return nil
 }
 
 // reportInvalid returns the problems of the entries that a parser has rejected.

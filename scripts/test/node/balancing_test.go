@@ -101,9 +101,9 @@ func (s balancingScene) checkChanges(t *testing.T) {
 	for _, args := range []string{explainService, explainHostname} {
 		awaitInspected(t, s.node, args, 0, `least-request, ejection after 3 consecutive failures\n\s+no pod is ejected`)
 	}
-	s.service.Annotate(t, map[string]string{annotation.KeyLoadBalancing: "round-robin", annotation.KeyEjectAfter: "80=7,8080=9"})
+	s.service.Annotate(t, map[string]string{annotation.KeyLoadBalancing: "round-robin", annotation.KeyEjectAfter: "80=7,8080=9 # old"})
 	awaitInspected(t, s.node, explainService, 0, "round-robin, ejection after 7 ", "ignores an entry")
-	awaitInspected(t, s.node, "check", 2, "shop/web: the mesh ignores an entry of "+annotation.KeyEjectAfter)
+	awaitInspected(t, s.node, "check", 2, "shop/web: the mesh ignores an entry of "+annotation.KeyEjectAfter, `FAILED: shop/web: [^\n]*contains "#"`)
 	s.awaitEventOf(t, shop, "web", "no TCP port 8080")
 
 	none := map[string]string{annotation.KeyLoadBalancing: "", annotation.KeyEjectAfter: ""}

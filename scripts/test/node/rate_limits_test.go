@@ -307,15 +307,16 @@ func dumpChains(t *testing.T, n *node.Node, p *node.Pod) string {
 	return strings.Join(chains, "\n")
 }
 
-// checkInvalidLimit checks that a pod starts with invalid entries, which are reported, and that its other entries apply.
+// checkInvalidLimit checks that a pod starts with invalid entries and a comment, which are reported, and that its other entries apply.
 func (s limitScene) checkInvalidLimit(t *testing.T) {
 	t.Parallel()
-	server := s.addLimited(t, "invalid", map[string]string{annotation.KeyRateLimit: "8080=0; 9090=5", annotation.KeyFault: "8080 from=mesh abort=503"})
+	server := s.addLimited(t, "invalid", map[string]string{annotation.KeyRateLimit: "8080=0; 9090=5 # 8080=1", annotation.KeyFault: "8080 from=mesh abort=503"})
 	httpCall{from: s.web, address: server.service.Address(90)}.openGRPC(t).awaitLimited(t, "ResourceExhausted rate limited")
 	server.openFrom(t, s.web).want(t, server.passed)
 	s.awaitEvent(t, server.Pod, annotation.KeyRateLimit, `"8080=0": invalid rate`)
 	s.awaitEvent(t, server.Pod, annotation.KeyFault, "no until=")
-	awaitInspected(t, s.node, "check", 2, "shop/invalid[^\n]*: the mesh ignores an entry of "+annotation.KeyRateLimit)
+	awaitInspected(t, s.node, "check", 2, "shop/invalid[^\n]*: the mesh ignores an entry of "+annotation.KeyRateLimit,
+		`FAILED: shop/invalid[^\n]*: contains "#"`)
 }
 
 // checkInvalidLimitEdit checks that a running pod keeps a limit that an edit of the pod's or the namespace's key made invalid,

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -92,6 +93,28 @@ func TestSameParser(t *testing.T) {
 		r := lintText(string(manifest))
 		if got := fmt.Sprint(r.Findings); (r.Count(Error) > 0) != (tt.Error != "") || !strings.Contains(got, tt.Error) {
 			t.Errorf("%v: got %s, want %q", tt.Annotations, got, tt.Error)
+		}
+	}
+}
+
+// A comment is an error in every list, wherever the mesh reads it, even if YAML has folded the entries into its line.
+func TestCommentInList(t *testing.T) {
+	t.Parallel()
+	for _, row := range annotation.ListKeys() {
+		key := row.Key
+		if strings.HasSuffix(key, "/") {
+			key += "db"
+		}
+		for kind, at := range map[string]annotation.Place{"Pod": annotation.PodAnnotation, "Namespace": annotation.NamespaceAnnotation, "Service": annotation.ServiceAnnotation} {
+			if !row.IsList() || row.Places&at == 0 {
+				continue
+			}
+			r := lintText("kind: " + kind + "\nmetadata:\n  name: a\n  labels: {aether.io/services: 'false'}\n  annotations:\n    " + key + ": >-\n      # one per second\n      8080=1\n")
+			if !slices.ContainsFunc(r.Findings, func(f Finding) bool {
+				return f.Line == 6 && f.Severity == Error && strings.Contains(f.Describe(), "# one")
+			}) {
+				t.Errorf("%s on a %s: got %s", key, kind, r.Findings)
+			}
 		}
 	}
 }
