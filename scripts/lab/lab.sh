@@ -2,7 +2,7 @@
 # A real Kubernetes of N nodes on one machine: a node is a set of namespaces (network, mount, pid, host name)
 # with its own containerd, kubelet and kube-proxy at their usual paths; the control plane has its own network
 # namespace. See README.md. Needs root.
-# usage: lab.sh up [N] | down | kubectl ARGS... | node I COMMAND... | wire COMMAND... | reboot I | off I | on I | api-off | api-on | load IMAGE FILE... | join LAB | size
+# usage: lab.sh up [N] | down | kubectl ARGS... | node I COMMAND... | wire COMMAND... | reboot I | off I | on I | replace I... | api-off | api-on | load IMAGE FILE... | join LAB | size
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 root=$(cd "$here/../.." && pwd)
@@ -190,6 +190,10 @@ init() { # I: process 1 of the node
   containerd -c "$d/containerd.toml" >> "$LAB/log/containerd$i.log" 2>&1 &
   try ctr version
   for image in app coredns; do "${import_image[@]}" "$root/bin/lab/$image.tar"; done
+  if [ -e "$d/replaced" ]; then
+    for image in "$LAB"/images/*.tar; do [ ! -e "$image" ] || "${import_image[@]}" "$image"; done
+    rm "$d/replaced"
+  fi
   try test -e "$LAB/ready"
   "$hk" kubelet --kubeconfig="$d/kubelet.kubeconfig" --config="$d/kubelet.yaml" --node-ip="$net.$i" >> "$LAB/log/kubelet$i.log" 2>&1 &
   "$hk" kube-proxy --config="$d/proxy.yaml" >> "$LAB/log/proxy$i.log" 2>&1 &
@@ -287,6 +291,18 @@ on() { # I: boot after a power cut
   power_on "$1"
   try in_node "$1" bash -c '< /dev/tcp/127.0.0.1/10248'
 }
+replace() { # I...: deletes the nodes and their pods, and boots new nodes with the same names, addresses and images
+  local i
+  for i in "$@"; do off "$i"; done
+  for i in "$@"; do
+    kubectl_ delete node "node$i" > /dev/null
+    kubectl_ delete pods --all-namespaces --field-selector="spec.nodeName=node$i" --force > /dev/null 2>&1
+    rm -rf --one-file-system "$LAB/node$i"
+    create "$i"
+    touch "$LAB/node$i/replaced"
+  done
+  for i in "$@"; do on "$i"; done
+}
 api_on() { # starts the API server after api-off
   size > /dev/null
   [ ! -e "$LAB/pid/kube-apiserver" ] || die "the API server runs in $LAB"
@@ -364,7 +380,7 @@ remove_mount_points() { # removes the directories that up has created, unless an
 cmd=${1:-}
 shift || true
 case $cmd in
-  up | down | init | join | load | off | on | size | wire) "$cmd" "$@" ;;
+  up | down | init | join | load | off | on | replace | size | wire) "$cmd" "$@" ;;
   kubectl) run_kubectl "$@" ;;
   node) in_node "$@" ;;
   api-off) size > /dev/null; stop kube-apiserver ;;
