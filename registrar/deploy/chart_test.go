@@ -31,15 +31,15 @@ func TestChartEqualsKustomize(t *testing.T) {
 		{components: "imported-image", values: "image: {pullPolicy: ''}"},
 		{components: "crio", values: "platform: crio"},
 		{settings: "outsideCalls=false, outsideHostLabel=true", values: "{outsideCalls: false, outsideHostLabel: true}"},
-		{components: "gke birth-taint", values: "platform: gke\nbirthTaint: {enabled: true}"},
+		{components: "gke admission-namespaces", values: "platform: gke\nadmissionScope: namespaces"},
 		{components: "issuer", values: "signer: {issuerSecret: portolan-issuer, extraRootsConfigMap: portolan-extra-roots}"},
 		{components: "k3s spire", values: "platform: k3s\nspire: {enabled: true}"},
 		{components: "microk8s no-metrics", values: "platform: microk8s\nmetricsAddress: off"},
 		{components: "pod-monitor monitoring", values: "monitoring: {podMonitor: {enabled: true}, alerts: {enabled: true}, dashboards: {enabled: true}}"},
 		{
-			components: "openshift birth-taint federation federation-loadbalancer", namespace: "mesh",
+			components: "openshift federation federation-loadbalancer", namespace: "mesh",
 			settings: `"ingress=a.example:1,b.example:2", "sessionNames=c.example,d.example", "bypassNamespaces=kube-system,mesh"`,
-			values: "platform: openshift\nbirthTaint: {enabled: true}\n" +
+			values: "platform: openshift\n" +
 				"federation: {enabled: true, loadBalancer: {enabled: true}, ingress: [a.example:1, b.example:2], sessionNames: [c.example, d.example]}",
 		},
 		{
@@ -69,7 +69,7 @@ func TestChartEqualsKustomize(t *testing.T) {
 					o.SetNamespace("") // Kustomize does not know that these kinds have none
 				}
 			}
-			got := parseObjects(t, renderChart(t, []string{"image: {pullPolicy: IfNotPresent}", tt.values}, "--no-hooks", "--namespace="+in))
+			got := parseObjects(t, renderChart(t, []string{"image: {pullPolicy: IfNotPresent}", tt.values}, "--no-hooks", "--kube-version=1.35.0", "--namespace="+in))
 			for _, o := range got {
 				removeAnnotation(o, "checksum/settings", "spec", "template", "metadata")
 				removeAnnotation(o, "helm.sh/resource-policy", "metadata")

@@ -1,5 +1,5 @@
-# Removes the ServiceEndpoints of failed nodes. Two replicas run, because one may be on the failed node. Both are
-# active. The replica that holds the Lease also writes the status of routes.
+# Taints new nodes, and removes the ServiceEndpoints of failed nodes. Two replicas run, because one may be on the failed node.
+# Both are active. The replica that holds the Lease also writes the status of routes.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -15,8 +15,14 @@ spec:
     spec:
       serviceAccountName: portolan-controller
       priorityClassName: system-cluster-critical
+      # It exits only when the temporary taints of new nodes are gone, because no other replica may be left to remove them.
+      terminationGracePeriodSeconds: 125
       nodeSelector: {kubernetes.io/os: linux}
       tolerations:
+      # All nodes may be new, and have one of these taints.
+      - {key: portolan.aether.io/not-ready, operator: Exists}
+      - {key: startup-taint.cluster-autoscaler.kubernetes.io/portolan, operator: Exists}
+      - {key: readiness.k8s.io/portolan, operator: Exists}
       - {key: node-role.kubernetes.io/control-plane, operator: Exists}
       # After a drain, both replicas may be on one node. If that node fails, replacements start after ten seconds
       # instead of five minutes. The node's endpoints remain until then.

@@ -65,7 +65,6 @@ func TestApply(t *testing.T) {
 		signer    bool
 	}{
 		{"", nil, nil, true},
-		{"birth-taint", []string{"--birth-taint"}, nil, true},
 		{"spire", []string{"--identity=spire", "--spire-admin-socket=/run/spire/admin/admin.sock"}, []string{"/run/spire/admin"}, false},
 	} {
 		t.Run("component "+tt.component, func(t *testing.T) {
@@ -192,11 +191,25 @@ func TestNodes(t *testing.T) {
 	}
 }
 
+// If all nodes are new, the pods that remove the startup taint can start, and so can the pods that those depend on.
+func TestStartupTolerations(t *testing.T) {
+	t.Parallel()
+	for name, pod := range renderWorkloads(t, ".") {
+		for _, key := range startuptaint.ListKeys() {
+			if !slices.ContainsFunc(pod.Tolerations, func(o corev1.Toleration) bool {
+				return o == corev1.Toleration{Operator: corev1.TolerationOpExists} || o == corev1.Toleration{Key: key, Operator: corev1.TolerationOpExists}
+			}) {
+				t.Errorf("%s cannot start on a node with the taint %s", name, key)
+			}
+		}
+	}
+}
+
 // In an overlay with another namespace, the bindings refer to the accounts in that namespace. kustomize updates a
 // binding's subject only if the subject and the account name the same namespace.
 func TestOtherNamespace(t *testing.T) {
 	t.Parallel()
-	dir := writeOverlay(t, "federation", "birth-taint", "openshift", "issuer")
+	dir := writeOverlay(t, "federation", "openshift", "issuer")
 	addText(t, dir, "namespace: mesh\n")
 	text := renderManifests(t, dir)
 	for object := range strings.SplitSeq(text, "\n---\n") {
@@ -240,7 +253,7 @@ func wantRegistrar(t *testing.T, ds *appsv1.DaemonSet, args, mounts []string) {
 }
 
 // wantRollableSigner checks that a signer rollout needs neither room for a third pod
-// nor a second node, that a signer can start if all nodes are new, and that signer and registrar take their
+// nor a second node, and that signer and registrar take their
 // common flags from the same settings.
 func wantRollableSigner(t *testing.T, admin kubernetes.Interface, registrar *appsv1.DaemonSet) {
 	t.Helper()
@@ -253,11 +266,6 @@ func wantRollableSigner(t *testing.T, admin kubernetes.Interface, registrar *app
 	}
 	if rules := d.Spec.Template.Spec.Affinity; rules != nil {
 		t.Errorf("a new signer may wait for a node: %+v", rules)
-	}
-	for _, key := range []string{startuptaint.Key, startuptaint.StartupKey} {
-		if !slices.ContainsFunc(d.Spec.Template.Spec.Tolerations, func(t corev1.Toleration) bool { return t.Key == key }) {
-			t.Errorf("no signer can start on new nodes with the taint %s, which stays without one", key)
-		}
 	}
 	for flag, key := range map[string]string{"bypass-namespaces": "bypassNamespaces", "svid-lifetime": "svidLifetime"} {
 		for name, pod := range map[string]corev1.PodSpec{"signer": d.Spec.Template.Spec, "registrar": registrar.Spec.Template.Spec} {

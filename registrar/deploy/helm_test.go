@@ -117,7 +117,7 @@ func TestHelmUpgrade(t *testing.T) {
 func TestHelmUpgradeComparesSettings(t *testing.T) {
 	t.Parallel()
 	u := newHelmUser(t)
-	const upgrade = `helm -n portolan-system upgrade --install portolan "$CHART" --reset-values --set 'platform=crio,registrar.extraArgs={--birth-taint}' `
+	const upgrade = `helm -n portolan-system upgrade --install portolan "$CHART" --reset-values --set platform=crio `
 	const paths = "--set cniBinDir=/usr/libexec/cni,runtimeNetnsDir=/a/netns"
 	u.run(t, upgrade+paths+" --create-namespace")
 	u.wantShares(t, "enforce")
@@ -218,7 +218,8 @@ func applyPreDeleteHook(t *testing.T) (u helmUser, flags []string) {
 }
 
 // With the hook's permissions, pre-delete deletes both DaemonSets, but only if Helm has installed both and has created the
-// Job. It names the nodes whose pods do not terminate, and succeeds when it runs again after they have.
+// Job. It names the nodes whose pods do not terminate, and succeeds when it runs again after they have. It leaves no
+// temporary taint.
 func TestPreDelete(t *testing.T) {
 	t.Parallel()
 	u, flags := applyPreDeleteHook(t)
@@ -250,9 +251,12 @@ func TestPreDelete(t *testing.T) {
 	if got := u.run(t, finalizers); got != "foregroundDeletion foregroundDeletion" {
 		t.Errorf("the finalizers of the DaemonSets are %q", got)
 	}
-	u.run(t, "kubectl delete pod stuck --force")
+	u.run(t, "kubectl delete pod stuck --force; kubectl taint node node1 readiness.k8s.io/portolan=temporary:NoSchedule")
 	if status := runPreDelete(); status != 0 {
 		t.Errorf("exit status %d without the pod:\n%s", status, &out)
+	}
+	if got := u.run(t, "kubectl get node node1 -o 'jsonpath={.spec.taints}'"); strings.Contains(got, "portolan") {
+		t.Errorf("the node still has the taints %s", got)
 	}
 }
 

@@ -8,6 +8,7 @@ resources:
 - crd/endpoint.aether.io_serviceendpoints.yaml
 - policy.yaml
 - requestpolicy.yaml
+- nodepolicy.yaml
 - accesspolicy.yaml
 - keypolicy.yaml
 - valuepolicy.yaml

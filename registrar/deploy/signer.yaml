@@ -26,6 +26,7 @@ spec:
       # New nodes may have one of these taints until the registrar is ready, which requires a signer.
       - {key: portolan.aether.io/not-ready, operator: Exists}
       - {key: startup-taint.cluster-autoscaler.kubernetes.io/portolan, operator: Exists}
+      - {key: readiness.k8s.io/portolan, operator: Exists}
       - {key: node-role.kubernetes.io/control-plane, operator: Exists}
       # After a drain, both replicas may be on one node. If that node fails, replacements start after ten seconds
       # instead of five minutes.

@@ -56,6 +56,10 @@ telemetry:
 # If empty, it is `enforce`, but `helm upgrade` keeps the value of a running mesh.
 shares: ""
 
+# Which objects the admission policies check for wrong keys and values: `all` or only `namespaces`. If empty, it depends on the
+# version of Kubernetes.
+admissionScope: ""
+
 services:
   # The port at which mutual TLS to Kubernetes Services and pod IPs arrives: `target` or `15009`. If empty, it is `target`, but
   # `helm upgrade` keeps the value of a running mesh. Calls fail during the rollout of a change.
@@ -152,10 +156,6 @@ controller:
   resources: {requests: {cpu: 10m, memory: 64Mi}}
   # Additional flags for `registrar controller`.
   extraArgs: []
-
-birthTaint:
-  # Removes the startup taint from a new node when the mesh is ready there. An admission policy allows a registrar no other change.
-  enabled: false
 
 spire:
   # Gets certificates from each node's SPIRE agent, and does not install the signer.

@@ -96,10 +96,10 @@ topologySpreadConstraints:
     matchLabels: {app.kubernetes.io/name: {{ .name }}}
 {{- end }}
 
-{{/* The placement of a pod that must start while the mesh is not ready. Takes a list: the root context and the name. */}}
-{{- define "portolan.signerPlacement" -}}
-{{ include "portolan.placement" (dict "name" (last .) "values" (first .).Values.signer "taints" (list
-  "portolan.aether.io/not-ready" "startup-taint.cluster-autoscaler.kubernetes.io/portolan" "node-role.kubernetes.io/control-plane")) }}
+{{/* The placement of a pod that must start while the mesh is not ready. Takes a list: the workload's values and the name. */}}
+{{- define "portolan.earlyPlacement" -}}
+{{ include "portolan.placement" (dict "name" (last .) "values" (first .) "taints" (list "portolan.aether.io/not-ready"
+  "startup-taint.cluster-autoscaler.kubernetes.io/portolan" "readiness.k8s.io/portolan" "node-role.kubernetes.io/control-plane")) }}
 {{- end }}
 
 {{/* The security context of an unprivileged container. Takes whether the platform picks the user ID, as OpenShift does. */}}

@@ -11,7 +11,8 @@ kind: Deployment
       serviceAccountName: portolan-controller
       {{- include "portolan.pullSecrets" . }}
       priorityClassName: system-cluster-critical
-      {{- include "portolan.placement" (dict "name" "portolan-controller" "values" $v.controller "taints" (list "node-role.kubernetes.io/control-plane")) | nindent 6 }}
+      terminationGracePeriodSeconds: 125
+      {{- include "portolan.earlyPlacement" (list $v.controller "portolan-controller") | nindent 6 }}
       containers:
       - name: controller
         {{- include "portolan.image" . | nindent 8 }}

@@ -79,7 +79,7 @@ a list of namespaces.
 {{- end }}
 {{- with $daemonSet }}
 {{- $registrar := first .spec.template.spec.containers }}
-{{- range $component, $flag := dict "birthTaint" "--birth-taint" "federation" "--federation-peers" "spire" "--identity=spire" }}
+{{- range $component, $flag := dict "federation" "--federation-peers" "spire" "--identity=spire" }}
 {{- if and (has $flag $registrar.args) (not (get $v $component).enabled) (not (has $flag $v.registrar.extraArgs)) }}
 {{- $changes = append $changes (printf "%s.enabled from true to false" $component) }}
 {{- end }}

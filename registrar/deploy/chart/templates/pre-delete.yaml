@@ -5,7 +5,9 @@ this hook deletes the DaemonSets first, while the registrars still have their pe
 {{- define "portolan.preDeleteMetadata" -}}
 metadata:
   name: {{ .name | default "portolan-pre-delete" }}
+  {{- if not .clusterScoped }}
   namespace: {{ .root.Release.Namespace | quote }}
+  {{- end }}
   annotations:
     helm.sh/hook: pre-delete
     helm.sh/hook-weight: {{ .weight | default "-1" | quote }}
@@ -38,6 +40,22 @@ kind: RoleBinding
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: portolan-pre-delete}
 subjects:
 - {kind: ServiceAccount, name: portolan-pre-delete, namespace: {{ .Release.Namespace | quote }}}
+{{- $clusterScoped := dict "root" . "name" (print "portolan-pre-delete-" .Release.Namespace) "clusterScoped" true }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+{{ include "portolan.preDeleteMetadata" $clusterScoped }}
+rules:
+- apiGroups: [""]
+  resources: [nodes]
+  verbs: [list, patch] # nodepolicy.yaml lets it only remove the temporary startup taint
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+{{ include "portolan.preDeleteMetadata" $clusterScoped }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ $clusterScoped.name }}}
+subjects:
+- {kind: ServiceAccount, name: portolan-pre-delete, namespace: {{ .Release.Namespace | quote }}}
 {{- if eq .Values.platform "openshift" }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -64,7 +82,7 @@ spec:
       restartPolicy: Never
       hostNetwork: true # it must start even if a broken mesh keeps other pods from starting
       priorityClassName: system-cluster-critical
-      {{- include "portolan.signerPlacement" (list . "portolan-pre-delete") | nindent 6 }}
+      {{- include "portolan.earlyPlacement" (list .Values.signer "portolan-pre-delete") | nindent 6 }}
       containers:
       - name: pre-delete
         {{- include "portolan.image" . | nindent 8 }}

@@ -51,9 +51,6 @@ kind: DaemonSet
         - --telemetry-logs={{ $telemetry.logs | default "off" }}
         - --telemetry-spans={{ $telemetry.spans | default false }}
         {{- end }}
-        {{- if $v.birthTaint.enabled }}
-        - --birth-taint
-        {{- end }}
         {{- if $v.spire.enabled }}
         - --identity=spire
         - {{ print "--spire-admin-socket=" $v.spire.adminSocket | quote }}

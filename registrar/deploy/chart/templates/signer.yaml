@@ -16,7 +16,7 @@ kind: Deployment
       hostNetwork: true
       dnsPolicy: ClusterFirstWithHostNet
       priorityClassName: system-cluster-critical
-      {{- include "portolan.signerPlacement" (list . "portolan-signer") | nindent 6 }}
+      {{- include "portolan.earlyPlacement" (list .Values.signer "portolan-signer") | nindent 6 }}
       containers:
       - name: signer
         {{- include "portolan.image" . | nindent 8 }}

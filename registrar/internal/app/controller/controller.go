@@ -17,15 +17,19 @@ import (
 	kubeclient "github.com/portolan-mesh/portolan/registrar/internal/kube/client"
 	"github.com/portolan-mesh/portolan/registrar/internal/kube/gatewayapi"
 	"github.com/portolan-mesh/portolan/registrar/internal/kube/nodefailure"
+	"github.com/portolan-mesh/portolan/registrar/internal/kube/startuptaint"
 	routestatus "github.com/portolan-mesh/portolan/registrar/internal/mesh/routes/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
+
+const registrarDaemonSet = "portolan-registrar"
 
 // config holds the flags of `registrar controller`.
 type config struct {
 	Kubeconfig, Namespace, LogLevel, HTTPAddress string
 	After                                        time.Duration
 	Shares                                       model.ShareMode
+	StartupTaint                                 bool
 }
 
 // NewCommand returns `registrar controller`.
@@ -33,16 +37,18 @@ func NewCommand(s process.Streams) *cobra.Command {
 	var c config
 	cmd := &cobra.Command{
 		Use:   "controller",
-		Short: "remove the endpoints of failed nodes, and write the status of routes",
+		Short: "taint new nodes, remove the endpoints of failed nodes, and write the status of routes",
 		Long: "Removes the ServiceEndpoints of nodes that Kubernetes finds unreachable. Otherwise callers would\n" +
 			"try their pods as long as Kubernetes keeps them. Several replicas may run; all do this.\n" +
+			"All of them also keep pods off a new node until the mesh is installed there, for up to two minutes.\n" +
 			"The replica that holds the Lease also writes the status of HTTPRoutes and GRPCRoutes.",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return process.IgnoreCanceled(c.run(cmd.Context(), s)) },
 	}
 	f := cmd.Flags()
 	f.StringVar(&c.Kubeconfig, "kubeconfig", "", "path of the kubeconfig file (default: the pod's service account)")
-	f.StringVar(&c.Namespace, "namespace", flags.DefaultNamespace, "namespace of the Lease")
+	f.StringVar(&c.Namespace, "namespace", flags.DefaultNamespace, "namespace of the Lease and of the registrar's DaemonSet")
+	f.BoolVar(&c.StartupTaint, "startup-taint", true, "add a temporary taint to each new node")
 	f.DurationVar(&c.After, "after", 15*time.Second, "how long a node must be unreachable; Kubernetes notices it after 40 to 50 seconds")
 	f.StringVar(&c.HTTPAddress, "http-address", "", "address of /readyz, which fails while the API server cannot be used (empty: not served)")
 	flags.AddSharesFlag(f, &c.Shares)
@@ -73,8 +79,13 @@ func (c *config) run(ctx context.Context, s process.Streams) error {
 	if err != nil {
 		return err
 	}
+	adder, err := c.newTaintAdder(log.With("component", "startuptaint"))
+	if err != nil {
+		return err
+	}
 	var wg sync.WaitGroup
 	defer wg.Wait()
+	wg.Go(func() { adder.Run(ctx) })
 	if c.HTTPAddress != "" {
 		wg.Go(func() {
 			if err := process.ServeMetrics(ctx, c.HTTPAddress, newReadinessHandler(objects, log)); err != nil { // the probe then fails
@@ -89,6 +100,16 @@ func (c *config) run(ctx context.Context, s process.Streams) error {
 	})
 	nodefailure.New(nodefailure.Config{Core: client.CoreV1().RESTClient(), Objects: objects, Timeout: c.After, Log: log}).Run(ctx)
 	return nil
+}
+
+func (c *config) newTaintAdder(log *slog.Logger) (*startuptaint.Adder, error) {
+	config, err := kubeclient.LoadConfig(c.Kubeconfig)
+	if err != nil {
+		return nil, err
+	}
+	return startuptaint.NewAdder(startuptaint.AdderConfig{
+		REST: config, Namespace: c.Namespace, DaemonSet: registrarDaemonSet, OnlyRemoves: !c.StartupTaint, Log: log,
+	})
 }
 
 func (c *config) newStatusWriter(log *slog.Logger) (*routestatus.Writer, error) {

@@ -11,6 +11,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/app/flags"
 	"github.com/portolan-mesh/portolan/registrar/internal/installer/daemonset"
 	kubeclient "github.com/portolan-mesh/portolan/registrar/internal/kube/client"
+	"github.com/portolan-mesh/portolan/registrar/internal/kube/startuptaint"
 )
 
 // preDeleteTimeout is below Helm's default timeout of five minutes, so that Helm prints this command's error.
@@ -34,7 +35,7 @@ func NewPreDeleteCommand() *cobra.Command {
 			ctx, cancel := context.WithTimeoutCause(cmd.Context(), timeout, fmt.Errorf("timed out after %s: recover or delete the nodes "+
 				"that are down and run helm uninstall again, or add --no-hooks and later run `registrar uninstall` on these nodes", timeout))
 			defer cancel()
-			deletion := daemonset.Deletion{Namespace: namespace, Names: []string{"portolan-registrar", "portolan-dataplane"}}
+			deletion := daemonset.Deletion{Namespace: namespace, Names: []string{registrarDaemonSet, "portolan-dataplane"}}
 			if fromTemplate {
 				deletion.TemplateJob = "portolan-pre-delete"
 			}
@@ -43,7 +44,10 @@ func NewPreDeleteCommand() *cobra.Command {
 				cmd.Println("nothing was deleted:", err)
 				return nil
 			}
-			return err
+			if err != nil {
+				return err
+			}
+			return startuptaint.RemoveTemporary(ctx, client.CoreV1().Nodes()) // in case no controller runs
 		},
 	}
 	f := cmd.Flags()

@@ -6,7 +6,6 @@ import (
 	"crypto/rand"
 	"fmt"
 	"strings"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -18,24 +17,11 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
-// taintInterval is how often the registrar checks whether it can remove the startup taint.
-const taintInterval = time.Second
-
 // initInstaller creates the components that keep the plugin installed and remove the startup taint.
 func (d *daemon) initInstaller() error {
 	c := d.cfg.Install
-	if c.BirthTaint {
-		client, err := kubeclient.New(d.cfg.Cluster.Kubeconfig)
-		if err != nil {
-			return fmt.Errorf("--birth-taint: %w", err)
-		}
-		d.taint, err = startuptaint.New(startuptaint.Config{
-			Client: client.CoreV1(), Node: d.cfg.Mesh.Node, Ready: func() bool { return d.checkReadiness().Describe() == "" }, Interval: taintInterval, Now: time.Now,
-			Log: d.componentLogger("birthtaint"), Metrics: d.metrics,
-		})
-		if err != nil {
-			return err
-		}
+	if err := d.initTaintRemover(); err != nil {
+		return err
 	}
 	if !c.Enabled() {
 		return nil
@@ -52,6 +38,24 @@ func (d *daemon) initInstaller() error {
 		cfg.Removal = d.removal
 	}
 	d.installer, err = installer.New(cfg)
+	return err
+}
+
+// initTaintRemover does nothing outside a DaemonSet, for whose nodes alone the controller adds the taint.
+func (d *daemon) initTaintRemover() error {
+	if d.cfg.Install.DaemonSet == "" {
+		return nil
+	}
+	config, err := kubeclient.LoadConfig(d.cfg.Cluster.Kubeconfig)
+	if err != nil {
+		return fmt.Errorf("--daemonset: %w", err)
+	}
+	d.taint, err = startuptaint.NewRemover(startuptaint.RemoverConfig{
+		REST: config, Node: d.cfg.Mesh.Node, Log: d.componentLogger("startuptaint"), Metrics: d.metrics,
+		IsChained:      func() bool { return d.installer != nil && d.checkChain() == nil },
+		IsReady:        func() bool { return d.checkReadiness().Describe() == "" },
+		IsUninstalling: d.isUninstalling,
+	})
 	return err
 }
 
@@ -86,7 +90,10 @@ func (d *daemon) runInstaller(ctx context.Context) error {
 		g.Go(func() error { return d.installer.Run(ctx) })
 	}
 	if d.taint != nil {
-		g.Go(func() error { return d.taint.Run(ctx) })
+		g.Go(func() error {
+			d.taint.Run(ctx)
+			return nil
+		})
 	}
 	return g.Wait()
 }

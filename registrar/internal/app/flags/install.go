@@ -14,7 +14,6 @@ import (
 	"github.com/portolan-mesh/portolan/api/authority"
 	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
 	"github.com/portolan-mesh/portolan/registrar/internal/installer"
-	"github.com/portolan-mesh/portolan/registrar/internal/kube/startuptaint"
 )
 
 // The defaults of the installer's flags.
@@ -85,14 +84,12 @@ type Install struct {
 	Source, ConfName string
 	Bypass           BypassList
 	DaemonSet        string
-	BirthTaint       bool
 }
 
 // AddFlags adds the flags of `registrar run`, where installing is off by default.
 func (c *Install) AddFlags(f *pflag.FlagSet) {
 	c.AddChainFlags(f, "", "")
-	f.StringVar(&c.DaemonSet, "daemonset", "", "namespace/name of this process's DaemonSet: its namespace is bypassed, and once it is deleted, this process removes the plugin from the chain on exit (default: the plugin stays)")
-	f.BoolVar(&c.BirthTaint, "birth-taint", false, "remove the taint "+startuptaint.Key+" from this node once pods can be added; the kubelet sets it with --register-with-taints")
+	f.StringVar(&c.DaemonSet, "daemonset", "", "namespace/name of this process's DaemonSet: bypass its namespace, remove the node's startup taint, and unchain the plugin on exit once it is deleted (default: the plugin stays)")
 }
 
 // AddChainFlags adds the flags that `registrar run` and `registrar install` share.

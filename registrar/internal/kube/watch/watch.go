@@ -40,7 +40,12 @@ type Observer func(ctx context.Context, err error)
 // Resource returns an informer's source for all objects of a resource in a namespace. Failures go to the
 // log of client-go.
 func Resource(client cache.Getter, resource, namespace string) *cache.ListWatch {
-	requests := cache.NewListWatchFromClient(client, resource, namespace, fields.Everything())
+	return Selected(client, resource, namespace, fields.Everything())
+}
+
+// Selected is like Resource for the objects that a field selector matches.
+func Selected(client cache.Getter, resource, namespace string, selector fields.Selector) *cache.ListWatch {
+	requests := cache.NewListWatchFromClient(client, resource, namespace, selector)
 	return WithRetry(requests, func(ctx context.Context, err error) {
 		// Like a reflector, do not log that the API server is down or overloaded.
 		if err != nil && ctx.Err() == nil && !utilnet.IsConnectionRefused(err) && !apierrors.IsTooManyRequests(err) {

@@ -1,4 +1,5 @@
-# The controller finds nodes that have failed, and deletes their ServiceEndpoints. It also writes the status of routes.
+# The controller finds nodes that have failed, and deletes their ServiceEndpoints. It also taints new nodes, and
+# writes the status of routes.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -12,7 +13,7 @@ metadata:
 rules:
 - apiGroups: [""]
   resources: [nodes]
-  verbs: [list, watch]
+  verbs: [list, watch, patch] # nodepolicy.yaml lets it change only the startup taint
 - apiGroups: [coordination.k8s.io]
   resources: [leases] # when each kubelet has last reported
   verbs: [list]
@@ -56,6 +57,10 @@ rules:
   resources: [leases]
   resourceNames: [portolan-controller]
   verbs: [get, update]
+- apiGroups: [apps]
+  resources: [daemonsets] # which nodes get a registrar
+  resourceNames: [portolan-registrar]
+  verbs: [list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -39,8 +39,8 @@ rules:
   resources: [httproutes, grpcroutes, referencegrants]
   verbs: [list, watch]
 - apiGroups: [""]
-  resources: [nodes] # region and zone
-  verbs: [get]
+  resources: [nodes] # region and zone, and the startup taint, which is all that nodepolicy.yaml lets it change
+  verbs: [get, list, watch, patch]
 - apiGroups: [""]
   resources: [events]
   verbs: [create, patch]
