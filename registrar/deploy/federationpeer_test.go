@@ -88,6 +88,41 @@ func TestPeerEmptyValues(t *testing.T) {
 	}
 }
 
+// Client-side apply drops a field without a value, so a policy rejects it. An omitted field keeps its meaning, and a peer that was
+// applied before the policy existed can be changed.
+func TestPeerClientSideApply(t *testing.T) {
+	t.Parallel()
+	u := connectHelmUser(t, apiservertest.Start(t), namespace)
+	apply := func(name, fields string) string {
+		return "kubectl apply --validate=false -f - <<< '---\n" + formatPeer(name, fields) + "'"
+	}
+	const withoutPorts = "exports: [{service: a.b, ports: }]"
+	u.run(t, `kubectl create namespace `+namespace+`
+		kubectl apply --server-side -f "$ROOT/registrar/deploy/components/federation/crd"
+		kubectl wait --for=condition=Established crd --all
+		`+apply("changed", "exports: [{service: a.b, ports: [80]}]")+`
+		`+apply("old", "exports: [{service: a.b}]")+`
+		kubectl annotate --overwrite federationpeer old 'kubectl.kubernetes.io/last-applied-configuration={"spec":{"exports":[{"ports":null}]}}'
+		kubectl apply --server-side -f "$ROOT/registrar/deploy/components/federation/policy.yaml"`)
+	wait.Until(t, "the policy is in force", func() bool {
+		_, err := u.try(t, apply("changed", withoutPorts)+" --dry-run=server")
+		return err != nil
+	})
+	u.wantError(t, apply("new", withoutPorts), "has no value", "an entry without ports exports all ports")
+	u.wantError(t, apply("changed", withoutPorts), "has no value", "an entry without ports exports all ports")
+	u.wantError(t, apply("changed", "session: {identity: }"), "has no value")
+	u.run(t, apply("changed", `exports: [{service: a.b}], callers: , session: {context: "\"ports\":null"}`)+`
+		kubectl label federationpeer old team=a
+		kubectl patch federationpeer old --type=json -p '[{"op": "add", "path": "/spec/exports/0/ports", "value": [80]}]'`)
+
+	_, names, _ := strings.Cut(readText(t, "components/federation/policy.yaml"), `'"(`)
+	names, _, _ = strings.Cut(names, ")")
+	crd := readText(t, "components/federation/crd/federation.aether.io_federationpeers.yaml")
+	if got, want := len(strings.Split(names, "|")), strings.Count(crd, "nullable: true")-1; got != want { // two fields are named cleartext
+		t.Errorf("the policy names %d fields, but the CRD has %d nullable names", got, want)
+	}
+}
+
 // The API server accepts the suffix of a Kubernetes Service, also after the longest names, and no other third label.
 func TestPeerExportNames(t *testing.T) {
 	t.Parallel()

@@ -103,6 +103,7 @@ func (m installation) testKeyPolicy(t *testing.T) {
 		{"Pod", rule, "", "allow.inbound.aether.io/db has no effect on a pod; move it to the Namespace"},
 		{"Namespace", "annotations: " + services, "", "warning: aether.io/managed and aether.io/services have no effect as annotations of a Namespace"},
 		{"Namespace", rule, "", ""},
+		{"Namespace", portsLabel + ", " + owned, "", "endpoint.aether.io/ports has no effect as a label"},
 		{"Namespace", limit, "", ""},
 		{"Pod", limit, "", "rate-limit.endpoint.aether.io/db has no effect on a pod; move it to the Namespace"},
 		{"Deployment", limit, app, "rate-limit.endpoint.aether.io/db has no effect on a Deployment; move it to the Namespace"},
@@ -133,7 +134,8 @@ func (m installation) testKeyPolicy(t *testing.T) {
 		{"Deployment", ports + ", " + app, app, ""},
 		{"Deployment", ports + ", labels: " + services, app, "aether.io/services has no effect on a Deployment; move it to the pod template"},
 		{"Deployment", rule, app, "allow.inbound.aether.io/db has no effect on a Deployment; move it to the Namespace"},
-		{"Deployment", owned, portsLabel, ""},
+		{"CronJob", owned, portsLabel, ""},
+		{"Deployment", owned, portsLabel, "endpoint.aether.io/ports has no effect as a label"}, // it exists, so a user edits it
 		{"Deployment", "", portsLabel, "endpoint.aether.io/ports has no effect as a label"},
 		{"CronJob", ports, "", "endpoint.aether.io/ports has no effect on a CronJob"},
 		{"CronJob", ports, ports, ""},

@@ -1,6 +1,7 @@
 # Rejects invalid values of the switches, rate limits, faults, balancing and failover, which the mesh would ignore. It
-# accepts every value that api/annotation accepts, and valuepolicy_test.go compares the two. It also accepts some invalid
-# values, such as a limit for a port that the pod declares as tcp. The registrars report those.
+# also rejects "#" in every list, and a key without a value. It accepts every other value that api/annotation accepts, and
+# valuepolicy_test.go compares the two. It also accepts some invalid values, such as a limit for a port that the pod declares
+# as tcp. The registrars report those.
 #
 # Only keys that a request adds or changes are checked, and objects that a controller writes are exempt. An object that
 # already has an invalid value can therefore be updated and deleted, and its pods are created.
@@ -17,12 +18,14 @@ spec:
     - {apiGroups: [apps], apiVersions: [v1], operations: [CREATE, UPDATE], resources: [daemonsets, deployments, statefulsets]}
     - {apiGroups: [batch], apiVersions: [v1], operations: [CREATE, UPDATE], resources: [cronjobs, jobs]}
   matchConditions:
-  # Users also edit the labels and annotations of pods that have an owner.
-  - name: not-written-by-controller
-    expression: "!has(object.metadata.ownerReferences) || oldObject != null && request.kind.kind == 'Pod'"
-  # The API server needs quadratic time for one CEL loop, so every loop must be short.
-  - name: few-keys
+  # keypolicy.yaml explains this condition. A key without a value is only in the manifest that kubectl records.
+  - name: written-with-mesh-keys
     expression: >-
+      ([object.?metadata, object.?spec.?template.?metadata, object.?spec.?jobTemplate.?spec.?template.?metadata].exists(m, m.hasValue() &&
+      [m.?labels.orValue({}), m.?annotations.orValue({})].exists(keys, keys.size() <= 2000 && keys.exists(key, key.contains('aether.io/')))) ||
+      object.metadata.?annotations[?'kubectl.kubernetes.io/last-applied-configuration'].orValue('').contains('aether.io/')) &&
+      (!has(object.metadata.ownerReferences) || request.kind.kind == 'Namespace' ||
+      oldObject != null && (request.kind.kind == 'Pod' || !request.userInfo.username.startsWith('system:serviceaccount:'))) &&
       [object, oldObject].all(o, o == null || [o.?metadata, o.?spec.?template.?metadata, o.?spec.?jobTemplate.?spec.?template.?metadata].all(m,
       m.?labels.orValue({}).size() <= 2000 && m.?annotations.orValue({}).size() <= 2000))
   variables:
@@ -31,6 +34,27 @@ spec:
   - name: labelKeys # generated
     expression: >-
       ['aether.io/managed', 'aether.io/services', 'inbound.aether.io/strict']
+  # The objects from which the mesh reads each list, by its key or prefix.
+  - name: listKeys # generated
+    expression: >-
+      {'endpoint.aether.io/ports': 'the pod template',
+      'endpoint.aether.io/on-demand-ports': 'the pod template',
+      'endpoint.aether.io/export-to': 'the pod template or the Namespace',
+      'config.aether.io/upstreams': 'the pod template',
+      'capture.aether.io/exclude-outbound-ports': 'the pod template',
+      'capture.aether.io/exclude-outbound-ip-ranges': 'the pod template',
+      'inbound.aether.io/allow': 'the pod template or the Namespace',
+      'allow.inbound.aether.io/': 'the Namespace',
+      'inbound.aether.io/dry-run': 'the pod template or the Namespace',
+      'dry-run.inbound.aether.io/': 'the Namespace',
+      'endpoint.aether.io/load-balancing': 'the Service or the pod template',
+      'endpoint.aether.io/slow-start': 'the Service or the pod template',
+      'endpoint.aether.io/eject-after': 'the Service or the pod template',
+      'endpoint.aether.io/rate-limit': 'the pod template',
+      'rate-limit.endpoint.aether.io/': 'the Namespace',
+      'endpoint.aether.io/fault': 'the pod template',
+      'config.aether.io/http-ports': 'the Namespace',
+      'endpoint.aether.io/failover': 'the Service'}
   # The labels and annotations of the new and the old object, or of their pod templates.
   - name: versions
     expression: >-
@@ -48,6 +72,19 @@ spec:
       (variables.changed[0] + (variables.kind in ['Namespace', 'Service'] ? [] : variables.changed[1])).filter(switch,
       (variables.kind == 'Service' ? switch.key == 'aether.io/services' : switch.key in variables.labelKeys) &&
       !switch.value.lowerAscii().matches(r'^\s*(true|false)\s*$'))
+  # YAML can fold a whole list into the line of its first comment. The policy for access rules checks those of a Namespace.
+  - name: commented
+    expression: >-
+      variables.changed[1].filter(list, list.value.contains('#') && !(variables.kind == 'Namespace' && list.key.contains('inbound.')) &&
+      variables.listKeys[?list.key].or(variables.listKeys[?(list.key.split('/')[0] + '/')]).orValue('')
+      .contains(variables.kind in ['Namespace', 'Service'] ? variables.kind : 'pod'))
+  # Client-side apply drops a key without a value, so that a pod would lose its access rule, or get its Namespace's exports.
+  - name: nulls
+    expression: >-
+      [object, oldObject].map(o, o == null ? [] : o.metadata.?annotations[?'kubectl.kubernetes.io/last-applied-configuration'].orValue('')
+      .findAll(r'"(aether\.io/(managed|services)|([a-z-]+\.)?(endpoint|inbound|config|capture)\.aether\.io/[\w.-]+)":null', 64))
+  - name: addedNulls
+    expression: variables.nulls[0].filter(text, !(text in variables.nulls[1]))
   - name: lists
     expression: >-
       variables.changed[1].filter(list, variables.kind == 'Namespace' ? list.key.startsWith('rate-limit.endpoint.aether.io/') :
@@ -55,16 +92,16 @@ spec:
       list.key.matches(r'^endpoint\.aether\.io/(load-balancing|slow-start|eject-after|rate-limit|fault)$'))
   - name: emptyLists
     expression: variables.lists.filter(list, list.value.matches(r'^[ \t\r\n,;]*$'))
-  # Each list with its entries, as the lexer in api/annotation returns them: without comments, with one space between words,
-  # and with none around "=" and ":". A line break beside those two does not end an entry.
+  # Each list with its entries, as the lexer in api/annotation returns them: with one space between words, and with none around
+  # "=" and ":". Neither a line break beside those two nor the comma in a port such as 9,100 ends an entry.
   # To keep the loops short, a list with more than 1,024 separators and equals signs is left to the registrars.
   - name: lexed
     expression: >-
       variables.lists.map(list, list.value.findAll(r'[,;=\n]', 1025).size() <= 1024,
       {'key': dyn(list.key), 'name': dyn(variables.kind == 'Namespace' ? 'rate-limit' : list.key.split('/')[1]),
       'subject': dyn(list.key + '=' + strings.quote(list.value.find(r'(?s)^.{0,80}'))),
-      'entries': dyn(list.value.split('\n').map(line, line.find(r'^([^ \t\r,;#]#*|[ \t\r,;])*')).join('\n')
-      .findAll(r'(\s*=\s*|\s*:|[^,;\n])+').map(piece, piece.findAll(r'\S+').join(' ')
+      'entries': dyn(list.value.findAll(r'(\s*\d\d?,\d{3}\s*=\s*)?(\s*=\s*|\s*:|[^,;\n])+')
+      .map(piece, piece.findAll(r'\S+').join(' ')
       .replace(' =', '=').replace('= ', '=').replace(' :', ':').replace(': ', ':')).filter(entry, entry != ''))})
   - name: duration
     expression: r'^[+-]?(0|((\d+\.?\d*|\.\d+)([nuµμm]?s|m|h))+)$'
@@ -96,8 +133,8 @@ spec:
       delay.matches(variables.duration) && duration(delay) >= duration('1ms') && duration(delay) <= duration('5m')) :
       [text.substring(text.find(r'^([1-9]\d{0,4}|\*)=').size())].all(value,
       list.name == 'load-balancing' ?
-      value.matches(r'^(round-robin|least-request|header::(path|authority)|(header|cookie):[\w!#$%&*+.^|~-]([\x27`]*[\w!#$%&*+.^|~-])*' +
-      r'|cookie:[\w!#$%&*+.^|~\x27`-]+:[^:]+)$') &&
+      value.matches(r'^(round-robin|least-request|header::(path|authority)|(header|cookie):[\w!$%&*+.^|~-]([\x27`]*[\w!$%&*+.^|~-])*' +
+      r'|cookie:[\w!$%&*+.^|~\x27`-]+:[^:]+)$') &&
       !value.matches(r'^header:((proxy-)?connection|keep-alive|te|transfer-encoding|upgrade|x-forwarded-client-cert|x-(portolan|envoy)-.*)$') &&
       (!value.matches('^cookie:.*:') || [value.split(':')[2]].all(lifetime,
       lifetime.matches(variables.duration) && duration(lifetime) >= duration('0s') && duration(lifetime) <= duration('9600h'))) :
@@ -131,6 +168,13 @@ spec:
       variables.badSwitches[0].key + '=' + strings.quote(variables.badSwitches[0].value.find(r'(?s)^.{0,80}')) + ': neither "true" nor "false"; write ' +
       (variables.kind == 'Service' ? '"false" to keep the Service out of the mesh, or remove the label' :
       variables.badSwitches[0].key == 'inbound.aether.io/strict' ? '"true" to refuse plaintext' : '"true" to join the mesh, or "false" to stay out')
+  - expression: variables.addedNulls.size() == 0
+    messageExpression: >-
+      variables.addedNulls[0].split('"')[1] + ' has no value; write one, or remove the key'
+  - expression: variables.commented.size() == 0
+    messageExpression: >-
+      variables.commented[0].key + '=' + strings.quote(variables.commented[0].value.find(r'(?s)^.{0,80}')) +
+      ': contains "#", which can hide entries; remove it, and put comments outside the value'
   - expression: variables.emptyLists.size() == 0
     messageExpression: "variables.emptyLists[0].key + ': empty value; remove the key'"
   - expression: variables.badEntries.size() == 0

@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/dynamic"
+	"k8s.io/client-go/rest"
 	"sigs.k8s.io/yaml"
 
 	"github.com/portolan-mesh/portolan/api/access"
@@ -24,7 +25,9 @@ import (
 const (
 	// valueNamespace is the namespace of the tests of the policy for values.
 	valueNamespace = "values"
-	validFault     = "8080 from=mesh abort=503 until=2099-01-01T00:00:00Z"
+	// foldedLimit is what YAML makes of a comment and an entry below ">-".
+	foldedLimit = "# one per second 8080=1"
+	validFault  = "8080 from=mesh abort=503 until=2099-01-01T00:00:00Z"
 )
 
 // valuePolicy is an API server that enforces the policy for values.
@@ -62,11 +65,15 @@ func newObject(t *testing.T, kind, section, key, value string) *unstructured.Uns
 }
 
 func (p valuePolicy) findResource(object *unstructured.Unstructured) dynamic.ResourceInterface {
+	return p.findResourceIn(valueNamespace, object)
+}
+
+func (p valuePolicy) findResourceIn(namespace string, object *unstructured.Unstructured) dynamic.ResourceInterface {
 	resource, _ := meta.UnsafeGuessKindToResource(object.GroupVersionKind())
 	if object.GetKind() == "Namespace" {
 		return p.client.Resource(resource)
 	}
-	return p.client.Resource(resource).Namespace(valueNamespace)
+	return p.client.Resource(resource).Namespace(namespace)
 }
 
 // create creates an object as a dry run, and returns the policy's message.
@@ -96,6 +103,7 @@ func listOldObjects(t *testing.T) []*unstructured.Unstructured {
 		newObject(t, "Pod", "annotations", annotation.KeyRateLimit, "10/s"),
 		newObject(t, "Deployment", "annotations", annotation.KeyRateLimit, "10/s"),
 		newObject(t, "Service", "annotations", annotation.KeyEjectAfter, "8080=5"),
+		newObject(t, "StatefulSet", "annotations", annotation.KeyRateLimit, foldedLimit),
 	}
 	for _, o := range objects {
 		o.SetName("old")
@@ -125,6 +133,9 @@ func (m installation) testValuePolicy(t *testing.T) {
 	})
 	t.Run("places", p.testPlaces)
 	t.Run("messages", p.testMessages)
+	t.Run("comments", p.testComments)
+	t.Run("owners", func(t *testing.T) { p.checkOwners(t, m.server) })
+	t.Run("no value", func(t *testing.T) { checkKeysWithoutValue(t, m.server) })
 	t.Run("same verdicts", p.testSameVerdicts)
 	t.Run("random edits", p.testRandomEdits)
 	t.Run("corrected command", func(t *testing.T) { p.checkCorrectedCommand(t, m.server) })
@@ -195,6 +206,82 @@ func (p valuePolicy) testPlaces(t *testing.T) {
 	}
 }
 
+// Every list is rejected with a "#", in every place where the mesh reads it. Other values can have one.
+func (p valuePolicy) testComments(t *testing.T) {
+	for _, row := range annotation.ListKeys() {
+		key := completeKey(row.Key)
+		for kind, at := range map[string]annotation.Place{
+			"Pod": annotation.PodAnnotation, "CronJob": annotation.PodAnnotation, "Namespace": annotation.NamespaceAnnotation, "Service": annotation.ServiceAnnotation,
+		} {
+			if !row.IsList() || row.Places&at == 0 {
+				continue
+			}
+			object := newObject(t, kind, "annotations", key, foldedLimit)
+			_, err := p.findResource(object).Create(t.Context(), object, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
+			want := key + `="` + foldedLimit + `": contains "#"`
+			if kind == "Namespace" && annotation.IsAccessKey(key) {
+				want = "portolan-access-rules"
+			}
+			if !strings.Contains(fmt.Sprint(err), want) {
+				t.Errorf("%s on a %s: got %v, want %s", key, kind, err, want)
+			}
+		}
+	}
+	if got := p.create(t, newObject(t, "Pod", "annotations", annotation.KeyMetadataPrefix+"build", "#12")); got != "" {
+		t.Errorf("a subset value with #: %s", got)
+	}
+}
+
+// An owner exempts only what a controller writes, and never a Namespace.
+func (p valuePolicy) checkOwners(t *testing.T, server *apiservertest.Server) {
+	t.Helper()
+	owners := []metav1.OwnerReference{{APIVersion: "example.org/v1", Kind: "Tenant", Name: "a", UID: "a"}}
+	controller := valuePolicy{dynamic.NewForConfigOrDie(server.User(rest.ImpersonationConfig{
+		UserName: "system:serviceaccount:tenants:operator", Groups: []string{"system:masters"},
+	}))}
+	for _, tt := range []struct{ kind, section, key string }{
+		{"Namespace", "labels", annotation.KeyServices},
+		{"Namespace", "annotations", annotation.KeyRateLimitPrefix + "db"},
+		{"Service", "annotations", annotation.KeyEjectAfter},
+	} {
+		object := newObject(t, tt.kind, tt.section, tt.key, "enabled")
+		object.SetOwnerReferences(owners)
+		if got := controller.create(t, object); (got != "") != (tt.kind == "Namespace") {
+			t.Errorf("a controller creates a %s with an invalid %s: got %q", tt.kind, tt.key, got)
+		}
+		object = newObject(t, tt.kind, tt.section, "team", "a")
+		object.SetName("owned-" + tt.section)
+		object.SetOwnerReferences(owners)
+		if _, err := p.findResource(object).Create(t.Context(), object, metav1.CreateOptions{}); err != nil {
+			t.Fatal(err)
+		}
+		if got := p.patch(t, object, tt.section, tt.key, "enabled"); !strings.HasPrefix(got, tt.key+`="enabled": `) {
+			t.Errorf("a user adds an invalid %s to a %s with an owner: got %q", tt.key, tt.kind, got)
+		}
+		if got := controller.patch(t, object, tt.section, tt.key, "on"); (got != "") != (tt.kind == "Namespace") {
+			t.Errorf("a controller adds an invalid %s to its %s: got %q", tt.key, tt.kind, got)
+		}
+	}
+}
+
+// checkKeysWithoutValue checks that client-side apply cannot drop a rule or a list of exports, when it creates or changes an object.
+func checkKeysWithoutValue(t *testing.T, server *apiservertest.Server) {
+	t.Helper()
+	u := connectHelmUser(t, server, valueNamespace)
+	const deployment = `{apiVersion: apps/v1, kind: Deployment, metadata: {name: applied}, spec: {selector: {matchLabels: {app: x}},
+  template: {metadata: {labels: {app: x}, annotations: {%s}}, spec: {containers: [{name: app, image: app}]}}}}`
+	for manifest, key := range map[string]string{
+		deployment: annotation.KeyAllow, "{apiVersion: v1, kind: Namespace, metadata: {name: applied, annotations: {%s}}}": annotation.KeyAllowPrefix + "db",
+	} {
+		apply := func(annotations string) string {
+			return "kubectl apply --validate=false -f - <<< '---\n" + fmt.Sprintf(manifest, annotations) + "'"
+		}
+		u.wantError(t, apply(key+": "), "denied request: "+key)
+		u.run(t, apply(key+`: "*=none", example.org/other: `))
+		u.wantError(t, apply(key+": "), "denied request: "+key)
+	}
+}
+
 // A rejection names the key, the mistake and the fix.
 func (p valuePolicy) testMessages(t *testing.T) {
 	const missing = ": the Service has no TCP port "
@@ -223,17 +310,17 @@ var sampleValues = map[string]struct{ valid, invalid []string }{
 	annotation.KeyRateLimitPrefix + "db": {valid: []string{"8080=5; 8080 each=1"}, invalid: []string{"10/s"}},
 	annotation.KeyRateLimit: {
 		valid: []string{
-			"8080=500; 8080 each=50 dry-run,\n# 9=x, y\n8080 ns/shop/sa/a.b = 1000000 # why\n80 spiffe://b.example/ns/A_b=05;",
-			"8080 EACH=1 DRY-RUN\r\n8080 each\n=\n# c\n2", "80 spiffe://b/a=1; 80 spiffe://b/A=1", "# none", "65535 NS/a/SA/b=1",
+			"8080=500; 8080 each=50 dry-run,\n\n8080 ns/shop/sa/a.b = 1000000 \n80 spiffe://b.example/ns/A_b=05;",
+			"8080 EACH=1 DRY-RUN\r\n8080 each\n=\n\n2", "80 spiffe://b/a=1; 80 spiffe://b/A=1", "65535 NS/a/SA/b=1",
 		},
 		invalid: []string{
 			"10/s", "100", "8080=10/s", "8080=1,000", "8080=1k", "8080=0", "8080=1000001", "8080=1.5", "8080=2, dry-run", "8080=2 dryrun", "8080:10", "http=5",
-			"*=5", "8080 web=5", "8080 ns/shop/sa/*=5", "8080=5; 8080=6", "'8080=5'", "8080=5 9090=5", "8080=5#x", "", ";",
+			"*=5", "8080 web=5", "8080 ns/shop/sa/*=5", "8080=5; 8080=6", "'8080=5'", "8080=5 9090=5", "8080=5#x", "9,100=5", "", ";",
 		},
 	},
 	annotation.KeyFault: {
 		valid: []string{
-			validFault + "; 81 FROM = ns/shop/sa/* Delay=1M30.5S percent=020 until=2099-01-01t1:02:03.5+01:00 # x\n82 from=spiffe://b/* delay=+5m abort=0400 until=2099-01-01T00:00:00z",
+			validFault + "; 81 FROM = ns/shop/sa/* Delay=1M30.5S percent=020 until=2099-01-01t1:02:03.5+01:00 \n82 from=spiffe://b/* delay=+5m abort=0400 until=2099-01-01T00:00:00z",
 			"80 from=ns/a/sa/b delay=1000\u00b5s percent=100 until=1999-01-01T00:00:00-08:00",
 		},
 		invalid: []string{
@@ -244,7 +331,7 @@ var sampleValues = map[string]struct{ valid, invalid []string }{
 	},
 	annotation.KeyLoadBalancing: {
 		valid: []string{
-			"80=Header: X-User; 81 = cookie:Ro#ute:8H,\n# a=b\n82=header::path\n83=COOKIE:a'b:0, Least-Request",
+			"80=Header: X-User; 81 = cookie:Ro$ute:8H,\n\n82=header::path\n83=COOKIE:a'b:0, Least-Request",
 			"*=round-robin", "cookie:5s", "header:99999h", "header:tea", "cookie:te:9600h", "cookie:'a':1h", "header\n:x", "header: :authority",
 		},
 		invalid: []string{
@@ -253,15 +340,15 @@ var sampleValues = map[string]struct{ valid, invalid []string }{
 		},
 	},
 	annotation.KeySlowStart: {
-		valid:   []string{"80=1s; 81 = 1H,\n82=.5m # x\n83=OFF, 1m30.s", "+5s", "1000ms"},
+		valid:   []string{"80=1s; 81 = 1H,\n82=.5m \n83=OFF, 1m30.s", "+5s", "1000ms"},
 		invalid: []string{"30", "0", "0s", "999ms", "2h", "30 s", "1min", "true", "80=1,5m", "8080=30s"},
 	},
 	annotation.KeyEjectAfter: {
-		valid:   []string{"80=1; 81 = 1000,\n82=Off # x\n83=5,3", "*=999"},
-		invalid: []string{"0", "1001", "05", "1,500", "5xx", "often", "80=5 81=5", "8080=5", "80=5,80=6"},
+		valid:   []string{"80=1; 81 = 1000,\n82=Off \n83=5,3", "*=999", "5, 80=3", "5,80=3"},
+		invalid: []string{"0", "1001", "05", "1,500", "9,100=5", "5xx", "often", "80=5 81=5", "8080=5", "80=5,80=6"},
 	},
 	annotation.KeyFailover: {
-		valid:   []string{"80=Mesh-A; 81 = b/web-1,\n82=off # x\nmesh-c;", "0"},
+		valid:   []string{"80=Mesh-A; 81 = b/web-1,\n82=off \nmesh-c;", "0"},
 		invalid: []string{"mesh_a", "mesh-a/shop/web", "mesh-a.example", "mesh-a,mesh-b", "mesh-a mesh-b", "[mesh-a]", "8080=mesh-a", "mesh-"},
 	},
 }
@@ -324,7 +411,7 @@ func (p valuePolicy) testRandomEdits(t *testing.T) {
 	if testing.Short() {
 		count = 60
 	}
-	alphabet := []rune("    \t\r\n\n;;,,##=:*/.-+_'0018aAsS\u017f\f")
+	alphabet := []rune("    \t\r\n\n;;,,=:*/.-+_'0018aAsS\u017f\f")
 	for key, values := range sampleValues {
 		random := rand.New(rand.NewPCG(1, uint64(len(key))))
 		var valid, rejected int
@@ -359,7 +446,7 @@ func (p valuePolicy) checkCorrectedCommand(t *testing.T, server *apiservertest.S
 	if _, err := services.Create(t.Context(), service, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	denial := p.patch(t, service, "annotations", annotation.KeyLoadBalancing, "8080 = cookie:Route:1h # shop\nleast-request")
+	denial := p.patch(t, service, "annotations", annotation.KeyLoadBalancing, "8080 = cookie:Route:1h \nleast-request")
 	_, command, _ := strings.Cut(denial, "not its targetPort: ")
 	if want := "kubectl -n values annotate --overwrite service web endpoint.aether.io/load-balancing='80=cookie:Route:1h,least-request'"; command != want {
 		t.Fatalf("got %q, want the command %q", denial, want)

@@ -55,7 +55,8 @@ type FederationPeer struct {
 // The API server drops a null before validation unless the field is nullable, so "ports:" without a
 // value would export every port. The optional fields below are therefore nullable, and a rule on each
 // struct refuses nulls: has() is false for a null field, but size() counts it. Add each new optional
-// field to that rule. Only callers is not nullable, because dropping a null there is harmless.
+// field to that rule, and to the admission policy portolan-federationpeers, which covers client-side apply.
+// Only callers is not nullable, because dropping a null there is harmless.
 // Session is atomic because server-side apply would otherwise turn a change to {} into a null.
 
 // FederationPeerSpec is the configuration of a peer.

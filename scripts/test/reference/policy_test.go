@@ -33,12 +33,15 @@ func renderPolicy(t *testing.T, name string) string {
 
 // renderKeyVariables returns the CEL expression of each generated variable.
 func renderKeyVariables() map[string]string {
-	var homes, commands, labelKeys, switches []string
+	var homes, commands, labelKeys, switches, listKeys []string
 	for _, row := range annotation.ListKeys() {
 		key := "'" + row.Key + "'"
 		homes = append(homes, fmt.Sprintf("%s: '%s'", key, describeHome(row.Places)))
 		if row.Command != "" {
 			commands = append(commands, fmt.Sprintf("%s: '%s'", key, row.Command))
+		}
+		if row.IsList() {
+			listKeys = append(listKeys, fmt.Sprintf("%s: '%s'", key, describeHome(row.Places)))
 		}
 		if annotation.IsLabelKey(row.Key) {
 			labelKeys = append(labelKeys, key)
@@ -51,6 +54,7 @@ func renderKeyVariables() map[string]string {
 		"homes":     "{" + strings.Join(homes, ",\n      ") + "}",
 		"commands":  "{" + strings.Join(commands, ", ") + "}",
 		"labelKeys": "[" + strings.Join(labelKeys, ", ") + "]",
+		"listKeys":  "{" + strings.Join(listKeys, ",\n      ") + "}",
 		"switches":  "[" + strings.Join(switches, ", ") + "]",
 	}
 }

@@ -18,8 +18,10 @@ spec:
       resources: [namespaces]
   matchConditions:
   # The API server needs quadratic time for one CEL loop, so every loop must be short.
-  - name: annotated
-    expression: has(object.metadata.annotations) && object.metadata.annotations.size() <= 2000
+  - name: has-mesh-keys
+    expression: >-
+      has(object.metadata.annotations) && object.metadata.annotations.size() <= 2000 &&
+      object.metadata.annotations.exists(key, key.lowerAscii().contains('aether.io/'))
   variables:
   - name: new
     expression: object.metadata.annotations

@@ -16,12 +16,17 @@ spec:
     - {apiGroups: [apps], apiVersions: [v1], operations: [CREATE, UPDATE], resources: [daemonsets, deployments, statefulsets]}
     - {apiGroups: [batch], apiVersions: [v1], operations: [CREATE, UPDATE], resources: [cronjobs, jobs]}
   matchConditions:
-  # Users also edit the labels and annotations of pods that have an owner.
-  - name: not-written-by-controller
-    expression: "!has(object.metadata.ownerReferences) || oldObject != null && request.kind.kind == 'Pod'"
-  # The API server needs quadratic time for one CEL loop, so every loop must be short.
-  - name: few-keys
+  # The API server evaluates every condition, so one expression stops at the first that is false:
+  # - The object has a key of the mesh. Other teams' objects cost no more than this.
+  # - No controller writes it. Users also edit objects that have an owner, and a Namespace has no template from which a
+  #   controller could have copied a mistake.
+  # - It has few keys, because the API server needs quadratic time for one CEL loop.
+  - name: written-with-mesh-keys
     expression: >-
+      [object.?metadata, object.?spec.?template.?metadata, object.?spec.?jobTemplate.?spec.?template.?metadata].exists(m, m.hasValue() &&
+      [m.?labels.orValue({}), m.?annotations.orValue({})].exists(keys, keys.size() <= 2000 && keys.exists(key, key.contains('aether.io/')))) &&
+      (!has(object.metadata.ownerReferences) || request.kind.kind == 'Namespace' ||
+      oldObject != null && (request.kind.kind == 'Pod' || !request.userInfo.username.startsWith('system:serviceaccount:'))) &&
       [object, oldObject].all(o, o == null || [o.?metadata, o.?spec.?template.?metadata, o.?spec.?jobTemplate.?spec.?template.?metadata].all(m,
       m.?labels.orValue({}).size() <= 2000 && m.?annotations.orValue({}).size() <= 2000))
   variables:
@@ -146,8 +151,10 @@ spec:
     resourceRules:
     - {apiGroups: [""], apiVersions: [v1], operations: [CREATE, UPDATE], resources: [namespaces, serviceaccounts, services]}
   matchConditions:
-  - name: few-keys
+  - name: has-mesh-keys
     expression: >-
+      [object.metadata.?labels.orValue({}), object.metadata.?annotations.orValue({})].exists(keys,
+      keys.size() <= 2000 && keys.exists(key, key.contains('aether.io/'))) &&
       [object, oldObject].all(o, o == null || o.metadata.?labels.orValue({}).size() <= 2000 && o.metadata.?annotations.orValue({}).size() <= 2000)
   variables:
   - name: isNamespace

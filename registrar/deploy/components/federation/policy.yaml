@@ -43,3 +43,41 @@ metadata:
 spec:
   policyName: portolan-importedservices
   validationActions: [Deny]
+---
+# The CRD rejects a field without a value, such as "ports:", which would export every port. Client-side apply drops such a
+# field before the API server sees it, but keeps it in the manifest that it records. A peer that was applied in that way earlier
+# can still be updated and deleted.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: portolan-federationpeers
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+    - apiGroups: [federation.aether.io]
+      apiVersions: ["*"]
+      operations: [CREATE, UPDATE]
+      resources: [federationpeers]
+  variables:
+  - name: applied
+    expression: >-
+      [object, oldObject].map(o, o == null ? '' : o.metadata.?annotations[?'kubectl.kubernetes.io/last-applied-configuration'].orValue(''))
+  # The names are those of the CRD's nullable fields. A quote inside a JSON string is escaped, so no value matches.
+  - name: field
+    expression: >-
+      variables.applied[0] == variables.applied[1] ? '' : variables.applied[0].find(
+      '"(session|address|identity|context|exports|ports|ingress|cleartext|cleartextPort|exportNamespaces|domains|addresses|services)":null')
+  validations:
+  - expression: variables.field == ''
+    messageExpression: >-
+      variables.field.split('"')[1] + ' has no value; write one, or remove the field' +
+      (variables.field.startsWith('"ports"') ? '; an entry without ports exports all ports' : '')
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: portolan-federationpeers
+spec:
+  policyName: portolan-federationpeers
+  validationActions: [Deny]
