@@ -61,11 +61,11 @@ systemctl kill --signal=KILL portolan-registrar
 until [ "$(systemctl show --value -p NRestarts portolan-registrar)" = 1 ]; do sleep 0.1; done
 curl -sS --retry 100 --retry-delay 1 --retry-all-errors --fail http://127.0.0.1:15070/readyz
 ip netns exec client curl -sS --fail -o /dev/null http://payments.aether.internal:9090/
-ip netns exec client curl -sS -o /dev/null http://payments.aether.internal:7777/
 echo restarts: $(systemctl show --value -p NRestarts portolan-{dns,envoy})
 systemctl kill --signal=STOP portolan-envoy
 until [ "$(systemctl show --value -p NRestarts portolan-envoy)" = 1 ]; do sleep 1; done
 ip netns exec client curl -sS --retry 100 --retry-delay 1 --retry-all-errors --fail -o /dev/null http://payments.aether.internal:9090/
+ip netns exec client curl -sS -o /dev/null http://payments.aether.internal:7777/
 systemctl stop portolan-{registrar,dns,envoy}
 `
 	dir, err := os.MkdirTemp("", "systemd") //nolint:usetesting // the path of a socket must be short
