@@ -166,7 +166,7 @@ func TestMonitorAfterIdlePeriod(t *testing.T) {
 	const interval, timeout = 10 * time.Second, 45 * time.Second
 	p := newCachedPod(t)
 	client, _ := p.connect("127.0.0.1")
-	monitor, now := Monitor{Path: p.Path, Port: cachedPort, Timeout: timeout, Cache: p.cache}, time.Now()
+	monitor, now := Monitor{Path: p.Path, Ports: []uint16{cachedPort}, Timeout: timeout, Cache: p.cache}, time.Now()
 	checkAfter := func(d time.Duration, want ...netip.AddrPort) {
 		t.Helper()
 		now = now.Add(d)

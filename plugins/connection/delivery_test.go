@@ -10,7 +10,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"golang.org/x/sys/unix"
 
 	"github.com/portolan-mesh/portolan/plugins/connection"
 	"github.com/portolan-mesh/portolan/scripts/harness/netnstest"
@@ -192,58 +191,5 @@ func TestDeliveryIsPostponed(t *testing.T) {
 	_ = client.SetDeadline(time.Now().Add(streamtest.Timeout))
 	if got := streamtest.Read(client); err != nil || !asked.IsLoopback() || got != (streamtest.Result{Bytes: written, End: streamtest.EOF}) {
 		t.Errorf("Postpone got %v, and the client %v of %d bytes; %v were cut (%v)", asked, got, written, cut, err)
-	}
-}
-
-// A half-closed connection without queued data is awaited only if it has carried enough to fill the kernel's buffers, and may
-// continue in one of the proxy's sockets on the node that has a backlog.
-func TestDeliveryOfHiddenData(t *testing.T) {
-	t.Parallel()
-	const nodePort, otherPort = "15002", "15004"
-	for name, tt := range map[string]struct {
-		port string
-		size int
-		// backlogTo is the remote port of the node's socket that has a backlog, if any.
-		backlogTo string
-		priority  int
-		waits     bool
-	}{
-		"backlog":                 {nodePort, 1 << 20, "15008", 0, true},
-		"backlog to another mesh": {nodePort, 1 << 20, "443", 4, true},
-		"backlog of the node":     {nodePort, 1 << 20, "2049", 0, false},
-		"backlog, and short":      {nodePort, 1000, "15008", 0, false},
-		"no backlog":              {nodePort, 1 << 20, "", 0, false},
-		"hop in the pod":          {otherPort, 1 << 20, "15008", 0, false},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			pod, node := netnstest.New(t), netnstest.New(t)
-			if tt.backlogTo != "" {
-				hop, _ := connectInPod(t, node, "tcp", "127.0.0.1:"+tt.backlogTo, "127.0.0.1:"+tt.backlogTo)
-				raw, err := hop.(*net.TCPConn).SyscallConn()
-				if err != nil {
-					t.Fatal(err)
-				}
-				_ = raw.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_PRIORITY, tt.priority) })
-				if err != nil {
-					t.Fatal(err)
-				}
-				streamtest.Fill(t, hop.(*net.TCPConn))
-			}
-			application, proxy := connectInPod(t, pod, "tcp", "127.0.0.1:"+tt.port, "127.0.0.1:"+tt.port)
-			p := streamtest.Pair{Client: application.(*net.TCPConn), Server: proxy.(*net.TCPConn)}
-			if got := p.Transfer(streamtest.Upload, make([]byte, tt.size)); got.End != streamtest.EOF {
-				t.Fatalf("the proxy got %v", got)
-			}
-			wait.Output(t, time.Minute, func() string { return pod.Exec(t, "ss", "-Htn") }, "FIN-WAIT-2")
-			waited := false
-			finish(t, connection.Delivery{
-				Path: pod.Path, InboundPorts: []uint16{15008}, NodePorts: []uint16{15002}, NodePath: node.Path, Timeout: moment,
-				Postpone: func(netip.Addr) bool { waited = true; return false },
-			})
-			if waited != tt.waits {
-				t.Errorf("waited: %t", waited)
-			}
-		})
 	}
 }

@@ -373,9 +373,6 @@ const (
 	infoAttribute = 2
 	// infoExtension is the request extension that selects infoAttribute.
 	infoExtension = 1 << (infoAttribute - 1)
-	// priorityAttribute is INET_DIAG_CLASS_ID, which holds SO_PRIORITY unless the socket has a class of cgroup v1. The extension
-	// of INET_DIAG_TCLASS selects it.
-	priorityAttribute, priorityExtension = 17, 1 << 5
 )
 
 // oldGetSock is TCPDIAG_GETSOCK, the kind of message that oldRequest belongs to.
@@ -387,17 +384,13 @@ type oldRequest struct {
 	id     sockdiag.ID
 	states uint32
 	// brief omits infoAttribute, which is most of a response.
-	brief        bool
-	withPriority bool
+	brief bool
 }
 
 func (r oldRequest) encode() []byte {
 	extensions := byte(infoExtension)
 	if r.brief {
 		extensions = 0
-	}
-	if r.withPriority {
-		extensions |= priorityExtension
 	}
 	b := append([]byte{unix.AF_INET, 0, 0, extensions}, r.id[:]...)
 	b = binary.NativeEndian.AppendUint32(b, r.states)

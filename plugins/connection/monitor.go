@@ -25,9 +25,9 @@ import (
 type Monitor struct {
 	// Path is the network namespace.
 	Path string
-	// Port selects the connections to this remote port. Their peers must send keepalive probes more often
+	// Ports selects the connections to these remote ports. Their peers must send keepalive probes more often
 	// than Timeout.
-	Port uint16
+	Ports []uint16
 	// Marks also select the sockets that have one of these marks, with the same requirement.
 	Marks []uint32
 	// Timeout is how long a peer may send nothing.
@@ -134,7 +134,7 @@ func (m *Monitor) isUnreachable(s socket, silence time.Duration) bool {
 }
 
 func (m *Monitor) expectsKeepalive(s socket) bool {
-	return s.Remote.Port() == m.Port || s.hasMark(m.Marks...)
+	return slices.Contains(m.Ports, s.Remote.Port()) || s.hasMark(m.Marks...)
 }
 
 // optionsAttribute is INET_DIAG_SOCKOPT, which holds one bit for each of several socket options.

@@ -29,7 +29,7 @@ func TestMonitor(t *testing.T) {
 	}
 	pod4, pod6, idle := dial("127.0.0.1:15008"), dial("[::1]:15008"), dial("127.0.0.2:15008")
 	ingress, unrelated := dial("127.0.0.1:443"), dial("127.0.0.2:443")
-	monitor := connection.Monitor{Path: node.Path, Port: 15008, Timeout: time.Hour}
+	monitor := connection.Monitor{Path: node.Path, Ports: []uint16{15008}, Timeout: time.Hour}
 	now := time.Now()
 	check := func(others ...netip.AddrPort) []netip.AddrPort {
 		t.Helper()
@@ -98,7 +98,7 @@ func TestMonitorHTTP(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	monitor := connection.Monitor{Path: node.Path, Port: 15008, PlaintextMark: plaintextMark, Timeout: 1000 * time.Hour, HTTPTimeout: time.Minute}
+	monitor := connection.Monitor{Path: node.Path, Ports: []uint16{15008}, PlaintextMark: plaintextMark, Timeout: 1000 * time.Hour, HTTPTimeout: time.Minute}
 	now, count := time.Now(), 0
 	wait.Until(t, "the HTTP connections are reset", func() bool {
 		now = now.Add(time.Minute)
@@ -126,7 +126,7 @@ func TestMonitorHTTP(t *testing.T) {
 func TestMonitorCountsFromLastAck(t *testing.T) {
 	t.Parallel()
 	node := netnstest.New(t)
-	monitor := connection.Monitor{Path: node.Path, Port: 15008, Timeout: time.Millisecond}
+	monitor := connection.Monitor{Path: node.Path, Ports: []uint16{15008}, Timeout: time.Millisecond}
 	l := node.Listen(t, net.ListenConfig{}, "tcp", "127.0.0.1:22")
 	var client net.Conn
 	node.Do(t, func() (err error) {

@@ -13,6 +13,8 @@ type Outbound struct {
 	Path string
 	// Marks are the marks of the proxy's sockets.
 	Marks []uint32
+	// Port is optional. It is the remote port of the proxy's sockets that have no mark.
+	Port uint16
 	// Addresses select the connections that have one of them at either end. If it is empty, all are selected.
 	Addresses []netip.Addr
 }
@@ -44,7 +46,7 @@ func (s socket) readMark() uint32 {
 func (s socket) hasMark(marks ...uint32) bool { return slices.Contains(marks, s.readMark()) }
 
 func (out Outbound) selects(s socket) bool {
-	if !s.hasMark(out.Marks...) {
+	if !s.hasMark(out.Marks...) && s.Remote.Port() != out.Port {
 		return false
 	}
 	return len(out.Addresses) == 0 || slices.Contains(out.Addresses, s.Local.Addr()) || slices.Contains(out.Addresses, s.Remote.Addr())

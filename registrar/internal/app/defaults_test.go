@@ -337,7 +337,7 @@ func (d *envoyDefaults) listRows() [][2]string {
 		})
 	}
 	outbound := []*listenerv3.Listener{d.outHTTP, d.outTCP}
-	half := map[uint32]string{50: "half at most"}
+	half := map[float64]string{50: "half at most"}
 	return [][2]string{
 		{"Request timeout", requireSame(t, d.listRouteActions(), func(a *routev3.RouteAction) string { return formatProtoDuration(a.GetTimeout()) })},
 		{"Stream idle timeout", requireSame(t, d.managers, func(m *hcmv3.HttpConnectionManager) string { return formatProtoDuration(m.GetStreamIdleTimeout()) })},
@@ -355,7 +355,7 @@ func (d *envoyDefaults) listRows() [][2]string {
 		{"Consecutive connection failures before a node ejects a pod from load balancing", d.formatEjection(fmt.Sprint(outlier.GetConsecutiveLocalOriginFailure().GetValue()))},
 		{"Ejection time", d.formatEjection(fmt.Sprintf("%s, longer each time, up to %s", formatProtoDuration(outlier.GetBaseEjectionTime()), formatProtoDuration(outlier.GetMaxEjectionTime())))},
 		{"Delay before an unreachable node's endpoints are removed (`registrar controller --after`)", readFlagDuration(t, "controller --after")},
-		{"Proportion of a port's pods that can be ejected", d.formatEjection(half[outlier.GetMaxEjectionPercent().GetValue()])},
+		{"Proportion of a port's pods that ejections can keep from calls", d.formatEjection(half[d.service.GetCommonLbConfig().GetHealthyPanicThreshold().GetValue()])},
 		{"Timeout for unacknowledged data to an HTTP server", fmt.Sprintf("%.0f to %s", podnet.MonitorInterval.Seconds(), formatDuration(2*podnet.MonitorInterval))},
 		{"The same timeout on a kernel without `CONFIG_INET_DIAG_DESTROY`", formatDuration(resource.UnackedTimeout)},
 		{"Timeout for a raw TCP server that sends no packets while data is pending", formatDuration(podnet.UnreachableTimeout)},

@@ -2,8 +2,7 @@ package model
 
 import "net/netip"
 
-// Isolation says which NetworkPolicies restrict a pod. Calls to mesh hostnames come from nodes, so policies cannot
-// decide them by their client.
+// Isolation says which NetworkPolicies restrict a pod.
 type Isolation struct {
 	// Pending is true until the NetworkPolicies have been listed. Error is set if that has failed.
 	Pending bool

@@ -30,8 +30,6 @@ type Upstream struct {
 	PodUID string
 	// IsPodIP is set if the caller has dialed To itself. Envoy then makes only one attempt.
 	IsPodIP bool
-	// FromNode is set if Envoy connects from the node's network namespace instead of the caller's.
-	FromNode bool
 	// IsMarked is set if the connection has the TTL that marks mutual TLS on an application's port.
 	IsMarked bool
 }

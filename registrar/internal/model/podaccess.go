@@ -29,8 +29,8 @@ type PodAccess struct {
 	Faults annotation.Faults     `json:",omitempty"`
 }
 
-// RefusesHostnames reports whether the pod refuses all calls to its mesh hostnames. They come from nodes, so they could
-// bypass its NetworkPolicies, and it has no rule that decides them instead.
+// RefusesHostnames reports whether the pod refuses all calls to its mesh hostnames. They all go to one port, so its
+// NetworkPolicies cannot tell their ports apart, and it has no rule that does.
 func (a PodAccess) RefusesHostnames(mode PortMode) bool {
 	return a.Isolated && len(a.Rule) == 0 && mode == PortModeTarget
 }

@@ -75,10 +75,4 @@ const (
 	// ReasonIsolated means that the pod has an ingress policy and no access rule, so it refuses its mesh hostnames, or will
 	// once `services.port` is `target`. See docs/reference/hostnames.md#networkpolicies.
 	ReasonIsolated = "IsolatedByNetworkPolicy"
-	// ReasonIngressBypassed means that one of the pod's ports has no access rule entry, and a network policy may select
-	// the pod. That policy cannot restrict mesh hostnames. See docs/reference/hostnames.md#networkpolicies.
-	ReasonIngressBypassed = "IngressPolicyBypassed"
-	// ReasonEgressBypassed means that the pod's egress policy does not apply to its calls to mesh hostnames. See
-	// docs/reference/hostnames.md#networkpolicies.
-	ReasonEgressBypassed = "EgressPolicyBypassed"
 )

@@ -29,7 +29,7 @@ type Party struct {
 	Pod string `json:"pod,omitempty"`
 	// Identity is the SPIFFE ID in the other party's certificate.
 	Identity string `json:"identity,omitempty"`
-	// Address is the other party's IP address. A call to a mesh hostname arrives from a node's address.
+	// Address is the other party's IP address. A call from another mesh arrives from a node's address.
 	Address string `json:"address,omitempty"`
 }
 

@@ -84,13 +84,11 @@ func TestNetworkPolicyNewDeny(t *testing.T) {
 	for name, server := range map[string]string{"ingress": "server", "egress": "open", "firewall": "walled"} {
 		c.awaitResponses(t, calls[name].from, calls[name].url, mutualTLS, server+":8080")
 	}
-	var busy []*load.Load
+	var busy load.Group
 	for _, call := range calls {
-		busy = append(busy, c.startLoad(t, call.from, 20, "-keepalive=false", "-timeout=1s", call.url))
+		busy = append(busy, load.Call(t, c.enterPod(call.from), call.url+"?rate=10&fresh=true"))
 	}
-	for _, l := range busy {
-		l.AwaitCalls(t, 20)
-	}
+	busy.AwaitCalls(t, 10)
 
 	// The denied ingress of confined shows when the network enforces its policy.
 	c.createPolicies(t, namespace, renderAppPolicy("server", denyIngress)+
@@ -108,9 +106,7 @@ func TestNetworkPolicyNewDeny(t *testing.T) {
 	c.deletePolicies(t, namespace)
 	openFirewall()
 	c.awaitStatus(t, "200", slices.Collect(maps.Values(calls))...)
-	for _, l := range busy {
-		l.Stop(t, load.Want{AnyFailure: true})
-	}
+	busy.Stop(t, load.Want{AnyFailure: true})
 }
 
 // closeFirewall makes a pod's node drop the new connections that it forwards to the pod, until the result is called or the test ends.
@@ -163,7 +159,8 @@ func (c *cluster) wantDenied(t *testing.T, caller *corev1.Pod, url, control stri
 	}
 }
 
-// renderHostnamePod returns a pod that uses mesh hostnames, and serves port 8080 as the service with its name.
+// renderHostnamePod returns a pod that uses mesh hostnames, and serves HTTP at port 8080 and raw TCP at port 7000 as the service
+// with its name.
 func renderHostnamePod(name, node string) string {
 	return fmt.Sprintf(`
 apiVersion: v1
@@ -172,31 +169,47 @@ metadata: {name: %[1]s}
 ---
 apiVersion: v1
 kind: Pod
-metadata: {name: %[1]s, labels: {app: %[1]s}, annotations: {endpoint.aether.io/ports: "8080"}}
+metadata: {name: %[1]s, labels: {app: %[1]s}, annotations: {endpoint.aether.io/ports: "8080,7000=tcp"}}
 spec: {serviceAccountName: %[1]s, nodeName: %[2]s, terminationGracePeriodSeconds: 1, containers: [%[3]s]}
 ---
-`, name, node, renderContainer("http:8080", ""))
+`, name, node, renderContainer("http:8080 tcp:7000", ""))
 }
 
-// Calls to mesh hostnames come from the node, which every policy admits. A pod that a policy isolates therefore refuses
-// them until it has an access rule. Events name such a pod, and a client whose egress policy does not apply.
+// Policies select both ends of a call to a mesh hostname, even on one node. Port 15008 leads to all ports, so a pod with an ingress
+// policy also refuses the admitted callers until it has an access rule.
 func TestNetworkPolicyHostnames(t *testing.T) {
 	t.Parallel()
 	const namespace = "hostnames"
-	const server, control = "http://server.hostnames.aether.internal/", "http://client.hostnames.aether.internal/"
 	c := newPolicyScenario(t, namespace)
-	c.apply(t, namespace, renderHostnamePod("client", "node1")+renderHostnamePod("server", "node1")+renderHostnamePod("confined", "node2")+
-		renderAppPolicy("confined", "policyTypes: [Egress]"))
-	client := &c.awaitPods(t, namespace, "", 3)[0]
-	c.awaitStatus(t, "200", meshCall{client, server})
+	c.apply(t, namespace, renderHostnamePod("client", "node1")+renderHostnamePod("closed", "node1")+renderHostnamePod("confined", "node1")+
+		renderHostnamePod("other", "node2")+renderHostnamePod("picky", "node2"))
+	c.kubectl(t, "-n", namespace, "annotate", "pod", "closed", "inbound.aether.io/strict=true")
+	pods := c.awaitPods(t, namespace, "", 5)
+	client, closed, confined, other, picky := &pods[0], &pods[1], &pods[2], &pods[3], &pods[4]
+	hostname := func(pod *corev1.Pod) string { return pod.Name + "." + namespace + ".aether.internal" }
+	call := func(from, to *corev1.Pod) meshCall { return meshCall{from, "http://" + hostname(to) + "/"} }
+	c.awaitStatus(t, "200", call(client, closed), call(client, picky), call(confined, client), call(confined, other), call(other, picky))
 
-	c.createPolicies(t, namespace, renderAppPolicy("server", denyIngress))
-	c.awaitEvent(t, namespace, "server", "IsolatedByNetworkPolicy", "")
-	c.wantDenied(t, client, server, control)
-
-	c.kubectl(t, "-n", namespace, "annotate", "pod", "server", "inbound.aether.io/allow=*=anyone")
-	c.awaitStatus(t, "200", meshCall{client, server})
-	c.awaitEvent(t, namespace, "confined", "EgressPolicyBypassed", "")
+	c.createPolicies(t, namespace, renderAppPolicy("confined", "policyTypes: [Egress]")+
+		renderAppPolicy("client", "policyTypes: [Egress], egress: [{to: [{podSelector: {}}], ports: [{port: 15008}]}]")+
+		renderAppPolicy("picky", "ingress: [{from: [{podSelector: {matchLabels: {app: client}}}], ports: [{port: 15008}]}]")+
+		renderAppPolicy("closed", denyIngress))
+	awaitEnforced(t, picky, 8080)
+	awaitEnforced(t, closed, 15008)
+	delay := time.After(policyDelay)
+	c.awaitEvent(t, namespace, "picky", "IsolatedByNetworkPolicy", "")
+	t.Run("admitted caller without a rule", func(t *testing.T) { c.awaitStatus(t, "403", call(client, picky)) })
+	c.kubectl(t, "-n", namespace, "annotate", "pod", "picky", "inbound.aether.io/allow=*=anyone")
+	<-delay
+	for name, tt := range map[string]struct{ from, to, allowed *corev1.Pod }{
+		"egress to the same node": {confined, client, confined}, "egress to another node": {confined, other, confined},
+		"ingress from the same node": {client, closed, picky}, "ingress that admits another pod": {other, picky, client},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c.wantDenied(t, tt.from, "http://"+hostname(tt.to), "http://"+hostname(tt.allowed))
+			c.wantDenied(t, tt.from, "tcp://"+hostname(tt.to)+":7000", "tcp://"+hostname(tt.allowed)+":7000")
+		})
+	}
 }
 
 // Pods that use mesh hostnames resolve the cluster's names if CoreDNS admits only pods. The test runs serially, because

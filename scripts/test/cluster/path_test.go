@@ -9,7 +9,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/annotation"
 )
 
-// explain and check name the NetworkPolicy that blocks port 15008 between two nodes, and check fails only if no policy
+// explain names the NetworkPolicy that blocks port 15008 between two nodes, and check fails only if no policy
 // explains the loss. An nftables rule drops the packets, before a network that enforces the policy could reject them. The
 // test runs serially, because it checks the whole cluster.
 func TestDroppedPackets(t *testing.T) {
@@ -26,7 +26,7 @@ func TestDroppedPackets(t *testing.T) {
 	}
 	pods := c.awaitPods(t, namespace, "", 2)
 	explain := []string{"explain", namespace + "/client", "web." + namespace + ".aether.internal:8080"}
-	c.awaitPlugin(t, 0, explain, "path node1 connects to 1 of 1 pods on port 15008")
+	c.awaitPlugin(t, 0, explain, "path dropped/client connects to 1 of 1 pods on port 15008")
 
 	c.inNode(t, "node2", "nft", fmt.Sprintf("table inet policy_test { chain forward { type filter hook forward priority -1; ip daddr %s tcp dport 15008 drop; }; }",
 		podOnNode(t, pods, "node2").Status.PodIP))
@@ -37,8 +37,8 @@ func TestDroppedPackets(t *testing.T) {
 	})
 	c.apply(t, namespace, policy)
 	const cause = "the connection to dropped/web on node2 timed out: the ingress rules of NetworkPolicy dropped/web-only lack port 15008"
-	c.awaitPlugin(t, 2, explain, "^node1 cannot connect to 1 of 1 pods on port 15008: "+cause)
-	c.awaitPlugin(t, 0, []string{"check"}, "cannot call every pod by its mesh hostname: "+cause)
+	c.awaitPlugin(t, 2, explain, "^dropped/client cannot connect to 1 of 1 pods on port 15008: "+cause)
+	c.awaitPlugin(t, 0, []string{"check"})
 
 	c.kubectl(t, "delete", "networkpolicy", "web-only", "--namespace", namespace)
 	c.awaitPlugin(t, 2, []string{"check"}, "node1 network FAILED: .*dropped/web on node2 timed out", "node2 network (ok|not tested)") // node1 may have no server

@@ -54,3 +54,26 @@ func TestExplainBlockedIngress(t *testing.T) {
 	}
 	awaitDial(nil)
 }
+
+// Calls to an import leave from the caller's pod, so a rule for that pod's address stops them, even with pooled connections.
+func TestImportLeavesFromPod(t *testing.T) {
+	p := startPair(t, 1)
+	found, err := p.client.Lookup(t.Context(), payments)
+	if err != nil || len(found.Addresses) == 0 {
+		t.Fatalf("%+v: %v", found, err)
+	}
+	awaitCalls := func(want bool) {
+		t.Helper()
+		wait.For(t, func() string {
+			reply, _ := p.client.Curl(t.Context(), "http://"+payments+":9090/")
+			_, err := p.client.TCP(t.Context(), net.JoinHostPort(found.Addresses[0], "5432"), "hello")
+			return describeMismatch(fmt.Sprint(reply.Status == 200, err == nil), fmt.Sprint(want, want))
+		})
+	}
+	awaitCalls(true)
+	runNft(t, p.Consumer.Netns(), "table inet egress_policy { chain deny { type filter hook forward priority filter; ip saddr "+p.client.IP.String()+
+		" tcp dport 15443 ct state new reject with tcp reset; }; }")
+	awaitCalls(false)
+	runNft(t, p.Consumer.Netns(), "delete table inet egress_policy")
+	awaitCalls(true)
+}

@@ -48,7 +48,7 @@ func TestBlockedPath(t *testing.T) {
 	const meshName, service = "explain shop/client web.shop.aether.internal:8080", "explain shop/client web.shop.svc:80"
 	onePod, address := "explain shop/client web-2.web.shop.aether.internal:5432", "explain shop/client "+podAddress(dropping, 5432)
 	awaitOutputs(t, c.node,
-		output{meshName, 0, `path \S+ connects to 2 of 2 pods on port 15008`},
+		output{meshName, 0, `path shop/client connects to 2 of 2 pods on port 15008`},
 		output{service, 0, "path shop/client connects to 2 of 2 pods on port 8080"},
 		output{onePod, 0, "connects to 1 of 1 pods on port 15008"},
 		output{address, 0, "connects to 1 of 1 pods on port 5432"},
@@ -71,12 +71,12 @@ func TestBlockedPath(t *testing.T) {
 	}
 	const timedOut = `: the connection to shop/web-2 on \S+ timed out: the ingress rules of NetworkPolicy shop/web-ports `
 	awaitOutputs(t, c.node,
-		output{meshName, 2, `^\S+ cannot connect to 1 of 2 pods on port 15008` + timedOut + "lack port 15008: allow TCP port 15008 from all nodes; in addition, the pod refuses calls to its mesh hostnames"},
+		output{meshName, 2, `^\S+ cannot connect to 1 of 2 pods on port 15008` + timedOut + "lack port 15008: allow TCP port 15008 from shop/client; in addition, the pod refuses calls to its mesh hostnames"},
 		output{service, 2, "^shop/client cannot connect to 1 of 2 pods on port 8080" + timedOut + "allow port 8080 only for some peers"},
 		output{onePod, 2, `^\S+ cannot connect to 1 of 1 pods on port 15008`},
 		output{address, 2, "^shop/client cannot connect to 1 of 1 pods on port 5432"},
 		output{"explain shop/client db-1.db.shop.aether.internal:5432", 2, `^\S+ cannot connect to .* was refused: check that Envoy runs`},
-		output{"check", 2, "network FAILED: this node cannot connect to port 15008 of 1 of 1 sampled pods, on node2: the connection to shop/remote on node2 timed out: .*security groups" +
+		output{"check", 2, "network FAILED: this node's pods cannot connect to port 15008 of 1 of 1 sampled pods, on node2: the connection to shop/remote on node2 timed out: .*security groups" +
 			".* network warning: .* port 5432 of 1 of 1 sampled pods"},
 	)
 	// Envoy has had the seconds of the timeouts to count and log the connections that succeeded.
@@ -116,7 +116,7 @@ func TestChangedTTLAndPolicies(t *testing.T) {
 		addresses = append(addresses, c.addService(t, p.Spec.Name, p).Address(80))
 	}
 	nodetest.AwaitCaptured(t, client, inward, outward, denied, isolated)
-	const refuses = "the pod refuses calls to its mesh hostnames, because they come from nodes and would bypass NetworkPolicy closed"
+	const refuses = "the pod refuses calls to its mesh hostnames, because port 15008 leads to all its ports, which NetworkPolicy closed cannot tell apart"
 	awaitOutputs(t, c.node,
 		output{"explain shop/client denied.shop.svc:80", 0, "connects to 1 of 1 pods on port 8080"}, // no network plugin enforces the policy
 		output{"explain shop/client isolated.shop.aether.internal:8080", 2, "^shop/isolated: " + refuses},

@@ -169,7 +169,7 @@ func (c *cluster) checkIsolatedPod(t *testing.T, client *node.Pod) {
 
 	restart("--services-port=15009")
 	awaitOutcomes(t, attempts, allowAll)
-	c.awaitEvent(t, g.Pod, "can bypass NetworkPolicy", "default-deny")
+	c.awaitEvent(t, g.Pod, "once services.port is target", "default-deny")
 }
 
 // checkPoliciesAddUp checks that, with the value 15009, a pod whose policy lists ports joins once another policy allows port

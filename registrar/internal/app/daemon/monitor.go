@@ -11,8 +11,8 @@ import (
 )
 
 // monitorConnections resets Envoy's connections to unreachable pods and ingresses until ctx is canceled.
-// Envoy shares the node's network namespace with the registrar, but calls Kubernetes Services from the
-// network namespaces of pods.
+// Envoy shares the node's network namespace with the registrar, but only the ingress dials from it. All other
+// calls leave from the network namespaces of pods.
 func (d *daemon) monitorConnections(ctx context.Context) {
 	log := d.componentLogger("connections")
 	if d.kernel.LacksReset {
@@ -32,7 +32,7 @@ func (d *daemon) monitorConnections(ctx context.Context) {
 		ingresses := d.publisher.ImportedEndpoints()
 		slices.SortFunc(ingresses, netip.AddrPort.Compare)
 		ingresses = slices.Compact(ingresses)
-		peers, err := monitor.ResetUnreachable(time.Now(), ingresses...)
+		peers, err := monitor.ResetUnreachable(time.Now())
 		podPeers, podErr := inPods.ResetUnreachable(time.Now(), d.pods.Pods(), ingresses...)
 		peers, err = append(peers, podPeers...), errors.Join(err, podErr)
 		if len(peers) > 0 {

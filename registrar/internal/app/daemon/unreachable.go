@@ -2,10 +2,7 @@ package daemon
 
 import (
 	"context"
-	"log/slog"
 	"net/netip"
-	"slices"
-	"sync"
 	"sync/atomic"
 
 	"github.com/portolan-mesh/portolan/api/port"
@@ -21,11 +18,8 @@ import (
 
 // refuseUnreachable refuses connections to the pod IPs and services that do not respond, until ctx is canceled.
 func (d *daemon) refuseUnreachable(ctx context.Context) {
-	log := d.componentLogger("connections")
-	node := nodeNetwork{monitor: connection.DialMonitor{Path: "/proc/thread-self/ns/net"}, listIngresses: d.publisher.ImportedEndpoints, log: log}
-	defer node.monitor.Close()
 	unreachable.Run(ctx, unreachable.Config{
-		Log: log, ListPods: d.pods.Pods, Report: d.refusals.set, Losses: &d.refusals.losses, ListNodeStalls: node.listStalls,
+		Log: d.componentLogger("connections"), ListPods: d.pods.Pods, Report: d.refusals.set, Losses: &d.refusals.losses,
 		FindDestination: func(at netip.AddrPort) unreachable.Destination { return findDestination(d.publisher, at) },
 		NewNetwork: func(netns string) unreachable.Network {
 			return &callerNetwork{connection.DialMonitor{Path: netns}, d.capture}
@@ -41,31 +35,6 @@ func findDestination(p *publisher.Publisher, at netip.AddrPort) unreachable.Dest
 		return unreachable.Destination{Upstreams: []model.Upstream{{To: at, PodUID: v.Pod.UID, IsPodIP: true, IsMarked: at.Port() != port.ServicesInbound}}}
 	}
 	return unreachable.Destination{}
-}
-
-// nodeNetwork finds the stalled connections in the node's network namespace.
-type nodeNetwork struct {
-	monitor       connection.DialMonitor
-	listIngresses func() []netip.AddrPort
-	log           *slog.Logger
-	// warned is set once an error was logged.
-	warned bool
-}
-
-// listStalls implements ListNodeStalls. It omits the node's other processes, whose stalls would cause a search of all pods.
-func (n *nodeNetwork) listStalls() (stalled []netip.AddrPort) {
-	dials, err := n.monitor.ListStalled()
-	if err != nil && !n.warned {
-		n.warned = true
-		n.log.Warn("cannot refuse connections to unreachable mesh hostnames", "error", err)
-	}
-	listIngresses := sync.OnceValue(n.listIngresses)
-	for _, dial := range dials {
-		if !dial.IsHTTP && !slices.Contains(stalled, dial.To) && (dial.To.Port() == port.MeshInbound || slices.Contains(listIngresses(), dial.To)) {
-			stalled = append(stalled, dial.To)
-		}
-	}
-	return stalled
 }
 
 // currentRefusals holds the latest report of unreachable.Run for the diagnostics. It is safe for concurrent use.
@@ -89,14 +58,14 @@ type callerNetwork struct {
 	capture podnet.Capture
 }
 
-// ListStalled implements unreachable.Network. HTTP calls to a Service cause no refusal, because their clients get a response.
+// ListStalled implements unreachable.Network. HTTP calls to a service cause no refusal, because their clients get a response.
 func (n *callerNetwork) ListStalled() (stalls []unreachable.Stall, err error) {
 	dials, err := n.DialMonitor.ListStalled()
 	for _, dial := range dials {
 		s := unreachable.Stall{
 			To:         dial.To,
 			ForPodIP:   dial.Mark == capture.PodTLSMark || dial.Mark == capture.Mark && dial.To.Port() == port.ServicesInbound,
-			ForService: !dial.IsHTTP && (dial.Mark == capture.ServiceTLSMark || dial.Mark == capture.Mark),
+			ForService: !dial.IsHTTP && (dial.Mark == capture.ServiceTLSMark || dial.Mark == capture.Mark || dial.To.Port() == port.MeshInbound),
 		}
 		if s.ForPodIP || s.ForService {
 			stalls = append(stalls, s)

@@ -28,7 +28,7 @@ type Handshake struct {
 // Run returns the TLS alert with which Envoy rejects the certificate, or "" if Envoy accepts it. An error means that
 // Envoy has done neither. Run sends no request.
 func (h Handshake) Run(ctx context.Context) (alert string, err error) {
-	raw, address, err := prepareSocket(h.Netns, h.To, chooseMark(h.Netns, h.To))
+	raw, address, err := prepareSocket(h.Netns, h.To, chooseMark(h.To))
 	if err != nil {
 		return "", err
 	}

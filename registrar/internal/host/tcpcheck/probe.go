@@ -19,17 +19,14 @@ import (
 // listener still resets an ACK that belongs to no connection, so the probe of a service's endpoint sends both. The ACK alone
 // would not be enough, because some firewalls drop it.
 func IsSilent(ctx context.Context, netns string, u model.Upstream) bool {
-	synMark, ackMark := capture.Mark, capture.Mark
-	switch {
-	case u.FromNode:
-		netns, synMark, ackMark = "", 0, 0
-	case u.IsMarked:
+	synMark := capture.Mark
+	if u.IsMarked {
 		synMark = capture.TestTLSMark
 	}
 	if u.IsPodIP {
 		return ignoresSYN(ctx, netns, u.To, synMark)
 	}
-	stray, err := sendStrayACK(ctx, netns, u.To, ackMark)
+	stray, err := sendStrayACK(ctx, netns, u.To, capture.Mark)
 	if err != nil { // for example, without a route
 		return ignoresSYN(ctx, netns, u.To, synMark)
 	}

@@ -1,4 +1,4 @@
-// Package tcpcheck tests whether a TCP connection can be opened from the node or from a pod. Connect closes the
+// Package tcpcheck tests whether a TCP connection can be opened from a pod. Connect closes the
 // connection without sending a byte, so Envoy's inbound listeners select no filter chain for it, and neither count nor log it.
 package tcpcheck
 
@@ -15,7 +15,6 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/plugins/capture"
-	"github.com/portolan-mesh/portolan/registrar/internal/host/nodesocket"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -30,13 +29,13 @@ const (
 	confirmTimeout = 250 * time.Millisecond
 )
 
-// Connect opens and closes a connection from the network namespace at the path netns, or from the node if netns is
-// empty. From a pod, it dials an application's port with the marker, as Envoy does, so that no application accepts it.
+// Connect opens and closes a connection from the network namespace at the path netns.
+// It dials an application's port with the marker, as Envoy does, so that no application accepts it.
 //
 // It reports a failure only if that lasts for dialTimeout, which also gives the record of a deleted pod time to
 // disappear. The error is set exactly if the result is model.DialUnknown.
 func Connect(ctx context.Context, netns string, to netip.AddrPort) (model.DialResult, error) {
-	return connect(ctx, netns, to, chooseMark(netns, to))
+	return connect(ctx, netns, to, chooseMark(to))
 }
 
 // ConnectToIngress is like Connect, from a pod to another mesh's ingress. Like Envoy, it dials without the marker.
@@ -121,8 +120,8 @@ func prepareSocket(netns string, to netip.AddrPort, mark uint32) (*socket.Conn, 
 }
 
 // chooseMark returns the socket mark for a connection to a pod, or 0 if it needs no marker.
-func chooseMark(netns string, to netip.AddrPort) uint32 {
-	if netns == "" || to.Port() == port.MeshInbound || to.Port() == port.ServicesInbound {
+func chooseMark(to netip.AddrPort) uint32 {
+	if to.Port() == port.MeshInbound || to.Port() == port.ServicesInbound {
 		return 0
 	}
 	return capture.TestTLSMark
@@ -151,26 +150,15 @@ func awaitClose(conn *socket.Conn) error {
 	return nil
 }
 
-// openSocket returns a socket that never gets a probe token. Unlike a net.Dialer, it occupies no thread in the pod's
-// namespace while it connects.
+// openSocket returns a socket in a pod. Unlike a net.Dialer, it occupies no thread in the pod's namespace while it connects.
 //
-// For a connection between pods, the socket lacks Envoy's mark, so that a failed test does not make the mesh refuse the pod's connections. The
+// The socket lacks Envoy's mark, so that a failed test of a pod IP does not make the mesh refuse the pod's connections. The
 // capture ignores connections to a pod's inbound ports anyway.
 func openSocket(netns string, family int) (*socket.Conn, error) {
-	if netns != "" {
-		namespace, err := os.Open(netns)
-		if err != nil {
-			return nil, err
-		}
-		defer func() { _ = namespace.Close() }()
-		return socket.Socket(family, unix.SOCK_STREAM, unix.IPPROTO_TCP, "tcp", &socket.Config{NetNS: int(namespace.Fd())})
-	}
-	conn, err := socket.Socket(family, unix.SOCK_STREAM, unix.IPPROTO_TCP, "tcp", nil)
+	namespace, err := os.Open(netns)
 	if err != nil {
 		return nil, err
 	}
-	if err := conn.SetsockoptInt(unix.SOL_SOCKET, unix.SO_PRIORITY, nodesocket.Priority); err != nil {
-		return nil, errors.Join(err, conn.Close())
-	}
-	return conn, nil
+	defer func() { _ = namespace.Close() }()
+	return socket.Socket(family, unix.SOCK_STREAM, unix.IPPROTO_TCP, "tcp", &socket.Config{NetNS: int(namespace.Fd())})
 }

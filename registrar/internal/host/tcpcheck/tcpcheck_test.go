@@ -7,13 +7,11 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"os/exec"
 	"strings"
 	"sync"
 	"testing"
 
 	"github.com/portolan-mesh/portolan/plugins/capture"
-	"github.com/portolan-mesh/portolan/registrar/internal/host/nodesocket"
 	"github.com/portolan-mesh/portolan/registrar/internal/host/tcpcheck"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/scripts/harness/netnstest"
@@ -90,19 +88,12 @@ func TestConnectWithMarker(t *testing.T) {
 	}
 }
 
-// A connection from the node asks for no probe token, and sends nothing.
-func TestConnectFromNode(t *testing.T) {
+// A test of the port for mesh hostnames sends nothing.
+func TestConnectSendsNothing(t *testing.T) {
 	t.Parallel()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	rules := fmt.Sprintf("table inet tokens { chain out { type filter hook output priority 0; tcp flags == syn meta priority != 0:%d drop; }; }", nodesocket.Priority)
-	if out, err := exec.CommandContext(t.Context(), "nft", rules).CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
-	}
-	if got, err := tcpcheck.Connect(t.Context(), "", netip.MustParseAddrPort(l.Addr().String())); got != model.DialConnected {
+	pod := netnstest.New(t)
+	l := pod.Listen(t, net.ListenConfig{}, "tcp", "127.0.0.1:15008")
+	if got, err := tcpcheck.Connect(t.Context(), pod.Path, netip.MustParseAddrPort(l.Addr().String())); got != model.DialConnected {
 		t.Fatalf("got %s, %v", got, err)
 	}
 	conn, err := wait.Accept(l)

@@ -62,7 +62,7 @@ func (c *Check) retestCalls(ctx context.Context, flows []traffic.Flow, records [
 	}
 	ctx, cancel := context.WithTimeout(ctx, pathCheckTimeout)
 	defer cancel()
-	sources, retests := c.listPathSources(), make([]check.Retest, len(flows))
+	sources, retests := c.listCallers(), make([]check.Retest, len(flows))
 	var running sync.WaitGroup
 	for i, flow := range flows {
 		for _, name := range []string{flow.Caller, flow.Service} {
@@ -93,19 +93,21 @@ func (c *Check) listRetests(flow traffic.Flow, sources []model.Pod, records []mo
 		return nil
 	}
 	var byName, byService []netpath.Attempt
-	for _, ep := range records {
-		if ep.Service.String() == flow.Service && slices.ContainsFunc(ep.Ports, func(p model.PortStatus) bool { return p.Number == number && p.Health == model.Healthy }) {
-			byName = append(byName, netpath.Attempt{Pod: podName(ep), Node: ep.Node, Address: netip.AddrPortFrom(ep.Addresses[0], port.MeshInbound)})
+	if i := slices.IndexFunc(sources, func(p model.Pod) bool { return isCallerOf(p, flow) && callsHostnames(p) }); i >= 0 && flow.Peer == "" {
+		from := sources[i]
+		for _, ep := range records {
+			if ep.Service.String() == flow.Service && slices.ContainsFunc(ep.Ports, func(p model.PortStatus) bool { return p.Number == number && p.Health == model.Healthy }) {
+				byName = append(byName, netpath.Attempt{
+					From: from.Namespace + "/" + from.Name, Pod: podName(ep), Node: ep.Node, Address: netip.AddrPortFrom(ep.Addresses[0], port.MeshInbound),
+				})
+			}
 		}
+		byName = c.paths.useFallbacks(from, netpath.Sample(byName, maxRetestedPods))
 	}
-	isCaller := func(p model.Pod) bool { return isCallerOf(p, flow) }
-	if flow.Peer != "" || !slices.ContainsFunc(c.src.Pods.Pods(), func(p model.Pod) bool { return isCaller(p) && !p.Unnamed }) {
-		byName = nil
-	}
-	if i := slices.IndexFunc(sources, isCaller); i >= 0 {
+	if i := slices.IndexFunc(sources, func(p model.Pod) bool { return isCallerOf(p, flow) && callsServices(p) }); i >= 0 {
 		from := sources[i]
 		for _, a := range c.listServiceTargets(flow, number, records) {
-			if slices.ContainsFunc(from.Own(), func(own netip.Addr) bool { return own.Is4() == a.Address.Addr().Is4() }) {
+			if canDial(from, a.Address.Addr()) {
 				if a.From = from.Namespace + "/" + from.Name; a.Peer == "" {
 					a.Address = netpath.ChooseAddress(c.src.PortMode, a.Address)
 				}
@@ -113,7 +115,7 @@ func (c *Check) listRetests(flow traffic.Flow, sources []model.Pod, records []mo
 			}
 		}
 	}
-	return slices.Concat(netpath.Sample(byName, maxRetestedPods), netpath.Sample(byService, maxRetestedPods))
+	return slices.Concat(byName, netpath.Sample(byService, maxRetestedPods))
 }
 
 // listServiceTargets returns the pods and target ports that get a flow's mutual TLS, if it is for a Service or for pod IPs.

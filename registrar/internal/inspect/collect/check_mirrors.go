@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/check"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/netpath"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
@@ -34,11 +35,11 @@ func (c *Check) testMirrors(ctx context.Context, recent []traffic.Recent, record
 	ctx, cancel := context.WithTimeout(ctx, pathCheckTimeout)
 	defer cancel()
 	var tests []check.MirrorTest
-	sources := c.listPathSources()
+	sources := c.listCallers()
 	for _, call := range calls {
 		flow := traffic.Flow{Caller: call.caller, Service: call.mirror.Service.String(), Port: strconv.Itoa(int(call.port)), Protocol: "http"}
 		attempts := slices.DeleteFunc(c.listRetests(flow, sources, records), func(a netpath.Attempt) bool {
-			return (a.From == "") != (call.mirror.Kind == model.MeshTarget)
+			return (a.Address.Port() == port.MeshInbound) != (call.mirror.Kind == model.MeshTarget)
 		})
 		if len(attempts) > 0 {
 			tests = append(tests, check.MirrorTest{Caller: call.caller, Route: call.route, Mirror: model.BackendRef{Target: call.mirror, Port: call.port}, Attempts: attempts})

@@ -217,7 +217,7 @@ func (c *Explain) addPath(ctx context.Context, f *explain.Facts, caller model.Po
 	if len(f.Missing) > 0 || f.Caller.Fault != "" { // the call fails before it leaves the pod
 		return
 	}
-	targets := f.ListPathTargets()
+	targets := c.paths.useFallbacks(caller, f.ListPathTargets())
 	attempts, namespaces := netpath.Sample(targets, maxPathAttempts), map[string]string{f.Caller.Pod: caller.Netns}
 	var standby sync.WaitGroup
 	defer standby.Wait()

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/host/tcpcheck"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/netpath"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
@@ -30,13 +31,38 @@ func isDraining(ep model.Endpoint) bool {
 	return slices.ContainsFunc(ep.Ports, func(p model.PortStatus) bool { return p.Health == model.Draining })
 }
 
+// canDial reports whether a pod has an address in the IP family of to.
+func canDial(from model.Pod, to netip.Addr) bool {
+	return slices.ContainsFunc(from.Own(), func(own netip.Addr) bool { return own.Is4() == to.Is4() })
+}
+
+// useFallbacks adapts connections to mesh hostnames and ingresses to a caller that lacks an IP family, as Envoy does. It uses a pod's
+// other address, and omits an ingress if the caller can dial another.
+func (p pathDiagnoser) useFallbacks(from model.Pod, attempts []netpath.Attempt) (out []netpath.Attempt) {
+	isDialable := func(a netpath.Attempt) bool { return canDial(from, a.Address.Addr()) }
+	records, hasDialable := sync.OnceValue(p.registry.Snapshot), slices.ContainsFunc(attempts, isDialable)
+	for _, a := range attempts {
+		if !isDialable(a) && a.Peer == "" && a.Address.Port() == port.MeshInbound {
+			for _, ep := range records() {
+				if i := slices.IndexFunc(ep.Addresses, func(to netip.Addr) bool { return canDial(from, to) }); i >= 0 && podName(ep) == a.Pod {
+					a.Address = netip.AddrPortFrom(ep.Addresses[i], port.MeshInbound)
+				}
+			}
+		}
+		if isDialable(a) || a.Peer == "" || !hasDialable {
+			out = append(out, a)
+		}
+	}
+	return out
+}
+
 // connectAll sets the result of each attempt. namespaces has the network namespace of each source pod.
 func connectAll(ctx context.Context, attempts []netpath.Attempt, namespaces map[string]string) {
 	var running sync.WaitGroup
 	for i, a := range attempts {
 		running.Go(func() {
 			connect := tcpcheck.Connect
-			if a.Peer != "" && a.From != "" {
+			if a.Peer != "" {
 				connect = tcpcheck.ConnectToIngress
 			}
 			result, err := connect(ctx, namespaces[a.From], a.Address)
@@ -79,7 +105,7 @@ func (p pathDiagnoser) diagnoseFailures(ctx context.Context, attempts []netpath.
 		attempts[i].AcceptsMarker = a.Result == model.DialUnconfirmed && slices.ContainsFunc(records(), func(ep model.Endpoint) bool {
 			return slices.Contains(ep.Addresses, a.Address.Addr()) && podName(ep) == a.Pod && acceptsMarker(ep)
 		})
-		if p.cluster != nil && a.Result.IsFailure() && a.Peer != "" && a.From != "" {
+		if p.cluster != nil && a.Result.IsFailure() && a.Peer != "" {
 			attempts[i].Diagnosis = p.diagnoseEgress(a.From)
 		}
 		if p.cluster != nil && a.Result.IsFailure() && a.Pod != "" && started < maxDiagnoses {

@@ -24,12 +24,15 @@ func TestSamplePaths(t *testing.T) {
 	}
 	stranger, onlyIPv6, peer := newPod("s", "10.1.0.1"), newPod("v6", "fd00::1"), newPod("p", "10.1.0.2")
 	stranger.Namespace, peer.Name = "other", "peer"
-	sampler := pathSampler{self: "node996", sources: []model.Pod{stranger, onlyIPv6, peer}, listTargetPorts: func([]netip.Addr) []uint16 { return nil }}
+	named := newPod("n", "10.1.0.3")
+	named.Name, peer.Unnamed = "named", true
+	stranger.Services.State, onlyIPv6.Services.State, peer.Services.State = model.ServicesOn, model.ServicesOn, model.ServicesOn
+	sampler := pathSampler{self: "node996", sources: []model.Pod{stranger, onlyIPv6, peer, named}, listTargetPorts: func([]netip.Addr) []uint16 { return nil }}
 	got := sampler.sample(records)
 	if got.Nodes != 998 {
 		t.Errorf("%d other nodes", got.Nodes)
 	}
-	for want, attempts := range map[string][]netpath.Attempt{" 15008": got.FromNode, "default/peer 15009": got.FromPods} {
+	for want, attempts := range map[string][]netpath.Attempt{"default/named 15008": got.ToHostnames, "default/peer 15009": got.ToServices} {
 		byNode := map[string]int{}
 		for _, a := range attempts {
 			if byNode[a.Node]++; fmt.Sprint(a.From, " ", a.Address.Port()) != want {
@@ -41,8 +44,8 @@ func TestSamplePaths(t *testing.T) {
 		}
 	}
 	sampler.sources = nil
-	if got := sampler.sample(records); len(got.FromPods) > 0 {
-		t.Errorf("without a source pod: %+v", got.FromPods)
+	if got := sampler.sample(records); len(got.ToHostnames)+len(got.ToServices) > 0 {
+		t.Errorf("without a source pod: %+v", got)
 	}
 }
 
@@ -52,6 +55,25 @@ type fixedRegistry []model.Endpoint
 func (r fixedRegistry) Snapshot() []model.Endpoint { return r }
 
 func (fixedRegistry) Health() error { return nil }
+
+// A caller without IPv4 tests a pod's IPv6 address, and only the ingresses that it can dial.
+func TestUseFallbacks(t *testing.T) {
+	t.Parallel()
+	ep := newRecord(newPod("server", "10.2.0.1"))
+	ep.Addresses = append(ep.Addresses, netip.MustParseAddr("fd00::2"))
+	toPod := netpath.Attempt{Pod: podName(ep), Address: netip.MustParseAddrPort("10.2.0.1:15008")}
+	four := netpath.Attempt{Peer: "west", Address: netip.MustParseAddrPort("192.0.2.1:15443")}
+	six := netpath.Attempt{Peer: "west", Address: netip.MustParseAddrPort("[2001:db8::1]:15443")}
+	for want, attempts := range map[string][]netpath.Attempt{"[[fd00::2]:15008]": {toPod}, "[[2001:db8::1]:15443]": {four, six}, "[192.0.2.1:15443]": {four}} {
+		var got []netip.AddrPort
+		for _, a := range (pathDiagnoser{registry: fixedRegistry{ep}}).useFallbacks(newPod("client", "fd00::1"), attempts) {
+			got = append(got, a.Address)
+		}
+		if fmt.Sprint(got) != want {
+			t.Errorf("got %v, want %s", got, want)
+		}
+	}
+}
 
 // A failed connection does not count if its pod has lost its record or started to drain in the meantime.
 func TestDropDeparted(t *testing.T) {
@@ -90,7 +112,9 @@ func TestSampleTargetPorts(t *testing.T) {
 	} {
 		ep := newRecord(newPod("server", "10.2.0.1"))
 		ep.Node, ep.Ports, ep.Metadata = "node2", nil, map[string]string{model.ServicesKey: "closed=80", model.PortModeKey: string(tt.record)}
-		sampler := pathSampler{self: "node1", mode: tt.node, sources: []model.Pod{newPod("client", "10.1.0.1")}, listTargetPorts: func([]netip.Addr) []uint16 { return tt.targetPorts }}
+		client := newPod("client", "10.1.0.1")
+		client.Services.State = model.ServicesOn
+		sampler := pathSampler{self: "node1", mode: tt.node, sources: []model.Pod{client}, listTargetPorts: func([]netip.Addr) []uint16 { return tt.targetPorts }}
 		test := sampler.sample([]model.Endpoint{ep})
 		listPorts := func(attempts []netpath.Attempt) (ports []uint16) {
 			for _, a := range attempts {
@@ -98,7 +122,7 @@ func TestSampleTargetPorts(t *testing.T) {
 			}
 			return ports
 		}
-		if got := fmt.Sprint(listPorts(test.FromPods)); got != tt.want {
+		if got := fmt.Sprint(listPorts(test.ToServices)); got != tt.want {
 			t.Errorf("%+v: got %s", tt, got)
 		}
 	}

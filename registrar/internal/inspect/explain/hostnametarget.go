@@ -82,9 +82,9 @@ func (f Facts) convertPod(p *Pod) endpoint {
 	case s.Route.Plaintext:
 		e.transport = Plaintext
 	case s.Peer != "":
-		e.transport, e.tunnel = MutualTLS, netpath.Attempt{Peer: s.Peer, Address: netip.AddrPortFrom(p.Address, p.IngressPort)}
+		e.transport, e.tunnel = MutualTLS, netpath.Attempt{From: f.Caller.Pod, Peer: s.Peer, Address: netip.AddrPortFrom(p.Address, p.IngressPort)}
 	default:
-		e.transport, e.tunnel = MutualTLS, netpath.Attempt{Pod: p.Name, Node: p.Node, Address: netip.AddrPortFrom(p.Address, port.MeshInbound)}
+		e.transport, e.tunnel = MutualTLS, netpath.Attempt{From: f.Caller.Pod, Pod: p.Name, Node: p.Node, Address: netip.AddrPortFrom(p.Address, port.MeshInbound)}
 	}
 	return e
 }

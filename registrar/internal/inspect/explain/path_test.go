@@ -36,17 +36,17 @@ func importService(f *explain.Facts) {
 // A call to a mesh name works only if the node has connected to every pod that it tried.
 func TestPathToMeshName(t *testing.T) {
 	t.Parallel()
-	const fails = "fails [] node1 cannot connect to 1 of 2 pods on port 15008: the connection to default/payments-2 on node2 "
+	const fails = "fails [] default/checkout-7d9f cannot connect to 1 of 2 pods on port 15008: the connection to default/payments-2 on node2 "
 	policies := model.PolicyEffect{Lacking: []string{"default/a", "default/b"}, Limiting: []string{"default/c"}}
 	runKubeCases(t, func(f *explain.Facts) { *f = newWorkingFacts(t, "payments:9090") }, map[string]kubeCase{
-		"open":     {func(f *explain.Facts) { setPath(f) }, "works", "path: node1 connects to 2 of 2 pods on port 15008\n"},
+		"open":     {func(f *explain.Facts) { setPath(f) }, "works", "path: default/checkout-7d9f connects to 2 of 2 pods on port 15008\n"},
 		"sample":   {func(f *explain.Facts) { setPath(f); f.Path.Total = 500 }, "works", "2 of 2 pods on port 15008 (sampled from 500)"},
-		"dropped":  {failPath(model.DialTimedOut, nil), fails + "timed out: allow TCP port 15008 from all nodes in firewalls, security groups", "10.1.0.2:15008: timed out\n"},
+		"dropped":  {failPath(model.DialTimedOut, nil), fails + "timed out: allow TCP port 15008 from default/checkout-7d9f in firewalls, security groups", "10.1.0.2:15008: timed out\n"},
 		"refused":  {failPath(model.DialRefused, nil), fails + "was refused: check that Envoy runs", ""},
 		"no route": {failPath(model.DialNoRoute, nil), fails + "found no route: check that the pod's node is up", ""},
 		"policies": {
 			failPath(model.DialRefused, &netpath.Diagnosis{Ingress: policies}),
-			fails + "was refused: the ingress rules of NetworkPolicy default/a and default/b lack port 15008, and ", "default/c allow port 15008 only for some peers: allow TCP port 15008 from all nodes, there and in firewalls\n",
+			fails + "was refused: the ingress rules of NetworkPolicy default/a and default/b lack port 15008, and ", "default/c allow port 15008 only for some peers: allow TCP port 15008 from default/checkout-7d9f, there and in firewalls\n",
 		},
 		"no API":           {failPath(model.DialTimedOut, &netpath.Diagnosis{Error: "forbidden"}), fails, "in NetworkPolicies, firewalls and security groups (forbidden)"},
 		"deleted pod":      {failPath(model.DialTimedOut, &netpath.Diagnosis{Gone: true}), "unknown", "payments-2 on node2 timed out: the pod is terminating"},
@@ -55,7 +55,7 @@ func TestPathToMeshName(t *testing.T) {
 		"incomplete facts": {func(f *explain.Facts) { f.Path = nil }, "unknown", "the registrar on node1 did not test the network path"},
 		"ingress": {
 			func(f *explain.Facts) { importService(f); failPath(model.DialTimedOut, nil)(f) },
-			"fails [] node1 cannot connect to 1 of 1 ingresses: the connection to the ingress of west timed out", "allow TCP to 10.1.0.1:15443",
+			"fails [] default/checkout-7d9f cannot connect to 1 of 1 ingresses: the connection to the ingress of west timed out", "allow TCP to 10.1.0.1:15443",
 		},
 	})
 }

@@ -210,7 +210,7 @@ func (a Attempt) suggestRule() string {
 	if a.Address.Port() != port.MeshInbound {
 		return ""
 	}
-	return "make sure that the pod has an access rule (" + annotation.KeyAllow + "), because the port admits every mesh pod on those nodes, and then "
+	return "make sure that the pod has an access rule (" + annotation.KeyAllow + "), because the port leads to all of its ports, and then "
 }
 
 func describePolicies(e model.PolicyEffect, direction string, number uint16) []string {

@@ -54,6 +54,8 @@ type ClusterEndpoint struct {
 	Addr netip.Addr
 	// Port is the ingress port. It is 0 for a pod, which uses the mesh's inbound port.
 	Port uint16
+	// Other is optional. It is an address in the other IP family that leads to the same pod or mesh, with a port like Port.
+	Other netip.AddrPort
 	// Weight is 1-65535.
 	Weight uint32
 	// SlowStart follows the pod's own setting.
@@ -141,7 +143,7 @@ func (s *service) selectEndpoints(number uint16, class port.Class, selected stri
 		if health, ok := r.profile.endpointHealth(number, class); ok && pods.match(r) {
 			out = append(out, ClusterEndpoint{
 				Addr: r.addr, Weight: r.weight, Locality: r.place.Value().locality, Health: health, UID: r.uid, Metadata: r.metadata,
-				SlowStart: r.findSlowStart(number), Pod: r.pod,
+				SlowStart: r.findSlowStart(number), Pod: r.pod, Other: r.readOther(),
 			})
 		}
 	}

@@ -144,7 +144,7 @@ func (e *Engine) recordIn(s *service, ep model.Endpoint) *record {
 	r := &record{
 		uid: ep.UID, generation: ep.Generation, service: s, addr: ep.Addresses[0].Unmap(), pod: ep.PodName,
 		identity: unique.Make(ep.Identity), place: unique.Make(place{ep.Node, ep.Locality}),
-		weight: ep.Weight, local: ep.Node == e.cfg.Node,
+		weight: ep.Weight, local: ep.Node == e.cfg.Node, other: findOtherAddress(ep.Addresses),
 	}
 	if !ep.Since.IsZero() {
 		r.since = ep.Since.UnixNano()
@@ -180,7 +180,7 @@ func (e *Engine) replaceRecord(old, r *record) {
 	s := old.service
 	before := old.profile
 	r.profile = s.retainProfile(r.profile)
-	if old.weight != r.weight || old.place.Value().locality != r.place.Value().locality || !equalMetadata(old.metadata, r.metadata) {
+	if old.weight != r.weight || old.readOther() != r.readOther() || old.place.Value().locality != r.place.Value().locality || !equalMetadata(old.metadata, r.metadata) {
 		s.touched.addAll(before)
 		s.touched.addAll(r.profile)
 	} else {

@@ -155,8 +155,16 @@ func (s *service) importedCluster(c *Cluster) {
 func (s *service) importedEndpoints(number uint16) []ClusterEndpoint {
 	p, _ := portOf(s.imported, number)
 	var out []ClusterEndpoint
+	byFamily := map[bool][]netip.AddrPort{}
 	for _, a := range p.Endpoints {
-		out = append(out, ClusterEndpoint{Addr: a.Addr(), Port: a.Port(), Weight: 1, Health: model.Healthy})
+		byFamily[a.Addr().Is4()] = append(byFamily[a.Addr().Is4()], a)
+	}
+	for i, a := range p.Endpoints {
+		ep := ClusterEndpoint{Addr: a.Addr(), Port: a.Port(), Weight: 1, Health: model.Healthy}
+		if others := byFamily[!a.Addr().Is4()]; len(others) > 0 {
+			ep.Other = others[i%len(others)]
+		}
+		out = append(out, ep)
 	}
 	return out
 }

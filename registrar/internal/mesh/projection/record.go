@@ -17,7 +17,9 @@ type record struct {
 	generation uint64
 	since      int64 // unix nanoseconds; see outranks
 	addr       netip.Addr
-	service    *service
+	// other is the pod's address in the other IP family, or nil. A pointer keeps the records of single-stack clusters small.
+	other   *netip.Addr
+	service *service
 	// profile has the ports and their health; nil for a pure client.
 	profile  *profile
 	metadata map[string]string
@@ -34,6 +36,24 @@ type record struct {
 	// attached is set if the record is an endpoint of its service. Pods without ports and records whose address
 	// belongs to another record are not attached.
 	attached bool
+}
+
+// findOtherAddress returns the value for record.other.
+func findOtherAddress(addresses []netip.Addr) *netip.Addr {
+	for _, a := range addresses {
+		if a.Unmap().Is4() != addresses[0].Unmap().Is4() && a.IsGlobalUnicast() {
+			return new(a.Unmap())
+		}
+	}
+	return nil
+}
+
+// readOther returns the value for ClusterEndpoint.Other.
+func (r *record) readOther() netip.AddrPort {
+	if r.other == nil {
+		return netip.AddrPort{}
+	}
+	return netip.AddrPortFrom(*r.other, 0)
 }
 
 // place is where a pod runs. The pods of a node share one copy.

@@ -115,7 +115,7 @@ func checkReferences(tb testing.TB, e *Engine) {
 				continue
 			}
 			got, ok := e.Cluster(c.Name)
-			if !ok || !cmp.Equal(got, c, cmpopts.EquateComparable(netip.Addr{})) {
+			if !ok || !cmp.Equal(got, c, cmpopts.EquateComparable(netip.Addr{}, netip.AddrPort{})) {
 				tb.Fatalf("Cluster(%q) = %+v, %v; the View has %+v", c.Name, got, ok, c)
 			}
 			if got.EDSName != got.Name {

@@ -17,7 +17,11 @@ type assignments struct {
 	// self is this node's locality.
 	self      model.Locality
 	slowStart *slowstart.Schedule
+	// lacks says which IP families one of the node's callers cannot dial.
+	lacks families
 }
+
+type families struct{ ipv4, ipv6 bool }
 
 // set adds the cluster's load assignment to the batch.
 func (a *assignments) set(b *batch.Batch, c projection.Cluster) {
@@ -28,10 +32,8 @@ func (a *assignments) set(b *batch.Batch, c projection.Cluster) {
 			continue // Envoy completes the open calls of a removed endpoint
 		}
 		starts = append(starts, ep.SlowStart)
-		la.Endpoints = append(la.Endpoints, resource.Endpoint{
-			Addr:   findDialAddress(ep),
-			Weight: ep.Weight, Locality: ep.Locality,
-		})
+		first, fallback := a.findDialAddresses(ep)
+		la.Endpoints = append(la.Endpoints, resource.Endpoint{Addr: first, Fallback: fallback, Weight: ep.Weight, Locality: ep.Locality})
 	}
 	for i, factor := range a.slowStart.Weigh(c.EDSName, starts) {
 		la.Endpoints[i].Weight *= factor
@@ -39,6 +41,12 @@ func (a *assignments) set(b *batch.Batch, c projection.Cluster) {
 	b.Put(cache.Endpoints, c.EDSName, resource.Endpoints(la))
 }
 
-func findDialAddress(ep projection.ClusterEndpoint) netip.AddrPort {
-	return netip.AddrPortFrom(ep.Addr.Unmap(), cmp.Or(ep.Port, resource.InboundPort))
+// findDialAddresses returns a fallback only if a caller needs a second address, because it doubles the handshakes that are slow.
+// The other address then comes first, because Envoy ignores a fallback that is added to a host that it knows.
+func (a *assignments) findDialAddresses(ep projection.ClusterEndpoint) (first, fallback netip.AddrPort) {
+	primary := netip.AddrPortFrom(ep.Addr.Unmap(), cmp.Or(ep.Port, resource.InboundPort))
+	if ep.Other.IsValid() && (primary.Addr().Is4() && a.lacks.ipv4 || primary.Addr().Is6() && a.lacks.ipv6) {
+		return netip.AddrPortFrom(ep.Other.Addr(), cmp.Or(ep.Other.Port(), resource.InboundPort)), primary
+	}
+	return primary, netip.AddrPort{}
 }

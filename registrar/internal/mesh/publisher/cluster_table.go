@@ -128,7 +128,7 @@ func (t *clusterTable) renewBackends() {
 	b.ApplyTo(t.cache)
 }
 
-// renewAllEndpoints adds all cached load assignments to the batch, after the node's locality has changed.
+// renewAllEndpoints adds all cached load assignments to the batch, after a change of the node's locality or of its pods' IP families.
 func (t *clusterTable) renewAllEndpoints(b *batch.Batch) {
 	for _, name := range slices.Sorted(maps.Keys(t.byName)) {
 		g := t.byName[name]

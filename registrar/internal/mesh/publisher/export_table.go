@@ -200,6 +200,9 @@ func (t *exportTable) setEndpoints(b *batch.Batch, name string) {
 	} else {
 		c.Endpoints = t.engine.Endpoints(e.service, e.port.Number)
 	}
+	for i := range c.Endpoints {
+		c.Endpoints[i].Other = netip.AddrPort{} // the ingress dials from the node
+	}
 	t.assignments.set(b, c)
 }
 

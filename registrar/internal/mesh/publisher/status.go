@@ -72,8 +72,11 @@ func (p *Publisher) FindUpstreams(at netip.AddrPort) (service model.ServiceKey, 
 	defer p.mu.Unlock()
 	c, ok := p.engine.Cluster(at.String())
 	for _, ep := range c.Endpoints {
-		if ep.Health != model.Draining {
-			upstreams = append(upstreams, model.Upstream{To: findDialAddress(ep), PodUID: ep.UID, FromNode: true})
+		first, fallback := p.assignments.findDialAddresses(ep)
+		for _, to := range []netip.AddrPort{first, fallback} {
+			if to.IsValid() && ep.Health != model.Draining {
+				upstreams = append(upstreams, model.Upstream{To: to, PodUID: ep.UID})
+			}
 		}
 	}
 	return c.ID.Service, upstreams, ok

@@ -2,9 +2,7 @@ package admission
 
 import (
 	"fmt"
-	"slices"
 
-	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -41,14 +39,6 @@ func (r Rules) checkPolicies(pod model.Pod, w model.Workload) (found []model.Pro
 	}
 	if why := DescribeIsolation(pod, w, mode); !why.IsZero() {
 		warn(model.ReasonIsolated, why)
-	} else if why := describeBypass(pod, w.Isolation); !why.IsZero() {
-		warn(model.ReasonIngressBypassed, why)
-	}
-	if !pod.Unnamed && w.Isolation.Egress != "" {
-		warn(model.ReasonEgressBypassed, model.Problem{
-			Cause: fmt.Sprintf("NetworkPolicy %s does not apply to the pod's calls to mesh hostnames, which leave from its node", w.Isolation.Egress),
-			Fix:   "restrict them with access rules on the servers, or call Kubernetes Services instead",
-		})
 	}
 	if pod.Services.State != model.ServicesOn || mode.DialsTarget() {
 		return found
@@ -68,25 +58,6 @@ func (r Rules) checkPolicies(pod model.Pod, w model.Workload) (found []model.Pro
 	return found
 }
 
-// describeBypass names a port that mesh hostnames keep open past the pod's policies, because no entry of its access rule
-// decides it. It returns the zero value if there is none.
-func describeBypass(pod model.Pod, i model.Isolation) model.Problem {
-	policy := i.Plugin
-	if i.Ingress != "" {
-		policy = "NetworkPolicy " + i.Ingress
-	}
-	for _, p := range pod.Ports {
-		decides := func(e access.Entry) bool { return e.Port == p.Number || e.Port == access.OtherPorts }
-		if policy != "" && !slices.ContainsFunc(pod.Access.Rule, decides) {
-			return model.Problem{
-				Cause: fmt.Sprintf("calls to the pod's mesh hostnames come from nodes, so callers that a policy such as %s denies can still reach its port %d", policy, p.Number),
-				Fix:   "give it an access rule for all ports in " + annotation.KeyAllow + ", which can end in '*=anyone' if all may call them",
-			}
-		}
-	}
-	return model.Problem{}
-}
-
 // DescribeIsolation says what happens to the calls to the mesh hostnames of a pod that has an ingress policy and no access
 // rule, and gives the fix. It returns the zero value for any other pod.
 func DescribeIsolation(pod model.Pod, w model.Workload, mode model.PortMode) model.Problem {
@@ -101,12 +72,14 @@ func DescribeIsolation(pod model.Pod, w model.Workload, mode model.PortMode) mod
 		return p
 	case w.Isolation.Ingress == "":
 		return model.Problem{}
-	case refuses:
-		return model.Problem{Cause: "the pod refuses calls to its mesh hostnames, because they come from nodes and would bypass NetworkPolicy " + w.Isolation.Ingress, Fix: fix}
+	}
+	verb := "refuses"
+	if !refuses {
+		verb = fmt.Sprintf("will, once services.port is %s, refuse", model.PortModeTarget)
 	}
 	return model.Problem{
-		Cause: fmt.Sprintf("calls to the pod's mesh hostnames come from nodes and can bypass NetworkPolicy %s, so it will refuse them once services.port is %s",
-			w.Isolation.Ingress, model.PortModeTarget),
+		Cause: fmt.Sprintf("the pod %s calls to its mesh hostnames, because port %d leads to all its ports, which NetworkPolicy %s cannot tell apart",
+			verb, port.MeshInbound, w.Isolation.Ingress),
 		Fix: fix,
 	}
 }

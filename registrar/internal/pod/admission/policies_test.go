@@ -62,16 +62,16 @@ func TestCheckPolicies(t *testing.T) {
 		Isolation: model.Isolation{Ingress: "in", Egress: "out"},
 		Services:  model.WorkloadServices{OpeningIngress: "ingress rule 1", OpeningEgress: "egress rule 1"},
 	}
-	const bypassed, opened = "EgressPolicyBypassed: NetworkPolicy out does not apply", "PortsOpenedByMesh: "
+	const opened = "PortsOpenedByMesh: "
 	for i, tt := range []struct {
 		pod  model.Pod
 		mode model.PortMode
 		want []string
 	}{
-		{named, model.PortModeTarget, []string{"IsolatedByNetworkPolicy: the pod refuses calls", bypassed}},
-		{named, model.PortMode15009, []string{"IsolatedByNetworkPolicy: calls to the pod's mesh hostnames come from nodes and can bypass NetworkPolicy in", bypassed}},
-		{ruled, model.PortModeTarget, []string{bypassed}},
-		{client, model.PortModeTarget, []string{bypassed}},
+		{named, model.PortModeTarget, []string{"IsolatedByNetworkPolicy: the pod refuses calls"}},
+		{named, model.PortMode15009, []string{"IsolatedByNetworkPolicy: the pod will, once services.port is target, refuse calls"}},
+		{ruled, model.PortModeTarget, nil},
+		{client, model.PortModeTarget, nil},
 		{unnamed, model.PortModeTarget, nil},
 		{unnamed, model.PortMode15009, []string{opened + "ingress rule 1", opened + "egress rule 1"}},
 		{strict, model.PortMode15009, []string{opened + "egress rule 1"}},

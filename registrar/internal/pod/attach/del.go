@@ -89,13 +89,10 @@ func (m *Manager) detachPod(ctx context.Context, key model.AttachmentKey, why st
 	return uncaptured || shared, err
 }
 
-// resetOutbound closes Envoy's connections for Kubernetes Services while the pod still has its interface and its rules.
+// resetOutbound closes the connections that Envoy has opened in the pod while the pod still has its interface and its rules.
 // Otherwise servers would keep the idle ones, and the application's last bytes would leave the pod in plaintext,
 // because Envoy connects to it from the caller's address.
 func (m *Manager) resetOutbound(pod model.Pod) {
-	if !pod.Services.HasListeners() {
-		return
-	}
 	if err := m.cfg.Connections.DisconnectOutbound(pod); err != nil {
 		m.log.Debug("cannot reset connections from a removed pod", "attachment", pod.Key.String(), "error", err)
 	}

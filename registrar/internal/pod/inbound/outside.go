@@ -9,6 +9,7 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
+	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/plugins/capture"
 	"github.com/portolan-mesh/portolan/plugins/nft"
 )
@@ -136,6 +137,7 @@ func buildOutsideTable() table {
 		// The responses to forwarded packets would bypass the input chain.
 		newRule("forwarded packets", nft.MatchInputInterface(), nft.Accept()),
 		newRule("DNS", nft.MatchPort(nft.OffsetDestinationPort, portDNS), nft.Accept()),
+		newRule("calls to mesh hostnames", tcp, nft.MatchPort(nft.OffsetDestinationPort, port.MeshInbound), nft.Accept()),
 	}
 	for _, mark := range listMeshMarks() {
 		start = append(start, newRule("the mesh's own sockets", nft.MatchMark(mark), nft.Accept()))

@@ -10,7 +10,6 @@ import (
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/plugins/capture"
 	"github.com/portolan-mesh/portolan/plugins/connection"
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -27,10 +26,10 @@ const httpTimeout = MonitorInterval - time.Second
 
 // NewMonitor returns a monitor for connections from this network namespace to the inbound port of pods.
 func NewMonitor() *connection.Monitor {
-	return &connection.Monitor{Path: "/proc/thread-self/ns/net", Port: resource.InboundPort, Timeout: UnreachableTimeout, HTTPTimeout: httpTimeout}
+	return &connection.Monitor{Path: "/proc/thread-self/ns/net", Ports: []uint16{port.MeshInbound}, Timeout: UnreachableTimeout, HTTPTimeout: httpTimeout}
 }
 
-// PodMonitor monitors Envoy's connections to Kubernetes Services and pod addresses, whose sockets are in the network
+// PodMonitor monitors Envoy's connections whose sockets are in the network
 // namespaces of the calling pods. The zero value is ready to use. It is not safe for concurrent use.
 type PodMonitor struct {
 	// Cache is optional.
@@ -46,17 +45,14 @@ func (m *PodMonitor) ResetUnreachable(now time.Time, pods []model.Pod, others ..
 	var peers []netip.AddrPort
 	var errs []error
 	for _, pod := range pods {
-		if !pod.Services.HasListeners() {
-			continue
-		}
 		monitor := previous[pod.Netns]
 		if monitor == nil {
 			monitor = &connection.Monitor{
-				Path: pod.Netns, Port: port.ServicesInbound, Marks: capture.ListTLSMarks(), PlaintextMark: capture.Mark,
+				Path: pod.Netns, Marks: capture.ListTLSMarks(), PlaintextMark: capture.Mark,
 				Timeout: UnreachableTimeout, HTTPTimeout: httpTimeout, Cache: m.Cache,
 			}
 		}
-		m.byNetns[pod.Netns] = monitor
+		m.byNetns[pod.Netns], monitor.Ports = monitor, listDialedPorts(pod)
 		reset, err := monitor.ResetUnreachable(now, others...)
 		peers = append(peers, reset...)
 		if !errors.Is(err, fs.ErrNotExist) {
@@ -64,6 +60,17 @@ func (m *PodMonitor) ResetUnreachable(now time.Time, pods []model.Pod, others ..
 		}
 	}
 	return peers, errors.Join(errs...)
+}
+
+// listDialedPorts returns the ports of other Envoys to which the pod's calls can go.
+func listDialedPorts(pod model.Pod) (ports []uint16) {
+	if !pod.Unnamed {
+		ports = append(ports, port.MeshInbound)
+	}
+	if pod.Services.HasListeners() {
+		ports = append(ports, port.ServicesInbound)
+	}
+	return ports
 }
 
 // ExplainProbe returns the consequence and the fix if the monitor's probe found no kernel support, and

@@ -356,8 +356,9 @@ func TestCallersOfServices(t *testing.T) {
 func TestPodMonitor(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
-	peer, target := addrPort("10.0.0.3", 15009), addrPort("10.0.0.3", 81)
+	peer, target, named := addrPort("10.0.0.3", 15009), addrPort("10.0.0.3", 81), addrPort("10.0.0.3", 15008)
 	conns := []net.Conn{
+		r.mustDial(r.netns, client{}, named),
 		r.mustDial(r.netns, client{}, peer), r.mustDial(r.netns, client{mark: capture.ServiceTLSMark}, target),
 		r.mustDial(r.netns, client{mark: capture.Mark}, addrPort("10.0.0.3", 80)),
 	}
@@ -369,10 +370,16 @@ func TestPodMonitor(t *testing.T) {
 	deleted := model.Pod{Netns: t.TempDir() + "/gone", Services: model.PodServices{State: model.ServicesOn}}
 	now := time.Now()
 	for i, step := range []struct {
-		state model.ServicesState
-		want  []netip.AddrPort
-	}{{model.ServicesOff, nil}, {model.ServicesOff, nil}, {model.ServicesStandby, nil}, {model.ServicesOn, []netip.AddrPort{target, peer}}} {
-		r.pod.Services.State, now = step.state, now.Add(UnreachableTimeout)
+		state   model.ServicesState
+		unnamed bool
+		want    []netip.AddrPort
+	}{
+		{model.ServicesStandby, true, nil},
+		{model.ServicesOn, true, []netip.AddrPort{target, peer}},
+		{model.ServicesOff, false, nil},
+		{model.ServicesOff, false, []netip.AddrPort{named}},
+	} {
+		r.pod.Services.State, r.pod.Unnamed, now = step.state, step.unnamed, now.Add(UnreachableTimeout)
 		reset, err := monitor.ResetUnreachable(now, []model.Pod{deleted, r.pod})
 		if slices.SortFunc(reset, netip.AddrPort.Compare); err != nil || !slices.Equal(reset, step.want) {
 			t.Errorf("step %d reset %v, %v, want %v", i, reset, err, step.want)

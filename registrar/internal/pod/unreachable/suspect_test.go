@@ -54,7 +54,7 @@ func startService(t *testing.T, pods, live int) *fakeService {
 	f := new(fakeNode)
 	s := &fakeService{node: f, pods: pods, live: live}
 	go Run(t.Context(), Config{
-		Log: slog.New(slog.DiscardHandler), Losses: &f.losses, ListNodeStalls: listNoStalls, FindDestination: s.findDestination,
+		Log: slog.New(slog.DiscardHandler), Losses: &f.losses, FindDestination: s.findDestination,
 		NewNetwork: func(string) Network { return s },
 		ListPods:   func() []model.Pod { return []model.Pod{{Services: model.PodServices{State: model.ServicesOn}}} },
 		Report:     func(all []Refusal) { f.withLock(func() { f.reported, f.last = len(all), all }) },

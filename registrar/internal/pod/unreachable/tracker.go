@@ -70,8 +70,6 @@ type Config struct {
 	ListPods func() []model.Pod
 	// FindDestination returns what a captured connection to an address leads to, or the zero value.
 	FindDestination func(netip.AddrPort) Destination
-	// ListNodeStalls returns the stalled upstreams of raw TCP calls to mesh hostnames, which Envoy dials from the node.
-	ListNodeStalls func() []netip.AddrPort
 	// NewNetwork returns the Network for the path of a network namespace.
 	NewNetwork func(netns string) Network
 	// Report receives all current refusals after each round, and owns the slice.
@@ -166,16 +164,9 @@ func (t *tracker) findSuspects() {
 		return
 	}
 	room, destinations := newRoom(t.callers), t.cacheDestinations()
-	listNodeStalls := sync.OnceValue(t.ListNodeStalls)
 	for _, c := range t.callers {
-		var onNode []netip.AddrPort
-		if !c.pod.Unnamed {
-			onNode = listNodeStalls()
-		}
-		candidates, inPod := t.listCandidates(c, len(onNode) > 0)
-		isStalled := func(u model.Upstream) bool {
-			return u.FromNode && slices.Contains(onNode, u.To) || !u.FromNode && inPod[u.To]
-		}
+		candidates, stalled := t.listCandidates(c)
+		isStalled := func(u model.Upstream) bool { return stalled[u.To] }
 		for _, address := range candidates {
 			if c.suspects[address] != nil {
 				continue
@@ -196,17 +187,16 @@ func (t *tracker) findSuspects() {
 
 // listCandidates returns the addresses whose calls may have stalled, and the upstreams that have stalled in the caller's pod.
 // Envoy's socket does not show which service was called, so all that the pod has dialed are candidates.
-func (t *tracker) listCandidates(c *caller, mayBeService bool) (candidates []netip.AddrPort, stalled map[netip.AddrPort]bool) {
-	if c.pod.Services.State == model.ServicesOn {
-		stalls, err := c.network.ListStalled()
-		t.logError(c, err)
-		stalled = make(map[netip.AddrPort]bool, len(stalls))
-		for _, s := range stalls {
-			stalled[s.To] = true
-			mayBeService = mayBeService || s.ForService
-			if s.ForPodIP {
-				candidates = append(candidates, s.To)
-			}
+func (t *tracker) listCandidates(c *caller) (candidates []netip.AddrPort, stalled map[netip.AddrPort]bool) {
+	stalls, err := c.network.ListStalled()
+	t.logError(c, err)
+	stalled = make(map[netip.AddrPort]bool, len(stalls))
+	mayBeService := false
+	for _, s := range stalls {
+		stalled[s.To] = true
+		mayBeService = mayBeService || s.ForService
+		if s.ForPodIP && c.pod.Services.State == model.ServicesOn {
+			candidates = append(candidates, s.To)
 		}
 	}
 	if mayBeService {

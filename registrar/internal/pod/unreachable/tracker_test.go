@@ -49,8 +49,6 @@ func (n *fakeNetwork) IsSilent(context.Context, model.Upstream) (isSilent bool) 
 	return isSilent
 }
 
-func listNoStalls() []netip.AddrPort { return nil }
-
 func (n *fakeNetwork) Refuse(_ model.Pod, addresses []netip.AddrPort) error {
 	n.node.withLock(func() { n.node.refused += len(addresses) - n.refused })
 	n.refused = len(addresses)
@@ -70,11 +68,10 @@ func startNode(t *testing.T, pods, stalled int) *fakeNode {
 	ctx, cancel := context.WithCancel(t.Context())
 	f := &fakeNode{state: model.ServicesOn, owner: "old", stop: cancel}
 	go Run(ctx, Config{
-		Log:            slog.New(slog.DiscardHandler),
-		Losses:         &f.losses,
-		NewNetwork:     func(string) Network { return &fakeNetwork{node: f, stalled: stalled} },
-		Report:         func(all []Refusal) { f.withLock(func() { f.reported, f.last = len(all), all }) },
-		ListNodeStalls: listNoStalls,
+		Log:        slog.New(slog.DiscardHandler),
+		Losses:     &f.losses,
+		NewNetwork: func(string) Network { return &fakeNetwork{node: f, stalled: stalled} },
+		Report:     func(all []Refusal) { f.withLock(func() { f.reported, f.last = len(all), all }) },
 		FindDestination: func(at netip.AddrPort) (d Destination) {
 			f.mu.Lock()
 			defer f.mu.Unlock()
@@ -154,7 +151,6 @@ func TestLossyPathIsNotRefused(t *testing.T) {
 		Run(ctx, Config{
 			Log: slog.New(slog.DiscardHandler), Losses: new(fairshare.Losses),
 			NewNetwork:      func(string) Network { return network },
-			ListNodeStalls:  listNoStalls,
 			FindDestination: func(at netip.AddrPort) Destination { return Destination{Upstreams: []model.Upstream{{To: at}}} },
 			ListPods:        func() []model.Pod { return []model.Pod{{Services: model.PodServices{State: model.ServicesOn}}} },
 			Report: func(refusals []Refusal) {

@@ -112,15 +112,41 @@ func (c ServiceCluster) validateIdentities() error {
 }
 
 // Cluster builds the cluster of one port of a service. Its endpoints are in the
-// load assignment of the same name, which no other cluster uses.
+// load assignment of the same name, which no other cluster uses. It dials from the caller's pod, so that NetworkPolicies see both ends.
 func Cluster(c ServiceCluster) (*clusterv3.Cluster, error) {
 	if err := c.validate(); err != nil {
 		return nil, err
 	}
-	return meshCluster(c.Name, c), nil
+	out := meshCluster(c.Name, c)
+	// The capture exempts InboundPort, and the registrar recognizes these sockets by it. The other mesh chooses the address and the port.
+	sockets := out.GetUpstreamBindConfig().GetSocketOptions()
+	if c.Imported {
+		sockets = append(sockets, buildMarkOption())
+	}
+	out.UpstreamBindConfig = fallBackToNode(buildPodBinding(sockets...))
+	if c.Protocol.Class() == port.ClassTCP || c.Balancing.EjectAfter() == 0 {
+		tolerateDeniedCallers(out)
+	}
+	return out, nil
 }
 
-// meshCluster is like Cluster, but takes the name separately and assumes that c is valid.
+// fallBackToNode lets the listeners of v0.6.0, which set no network namespace, dial from the node until they have drained.
+func fallBackToNode(bind *corev3.BindConfig) *corev3.BindConfig {
+	bind.SourceAddress.NetworkNamespaceFilepath = ""
+	bind.ExtraSourceAddresses[0].Address.NetworkNamespaceFilepath = ""
+	return bind
+}
+
+// tolerateDeniedCallers adapts outlierDetection to callers that dial from their own addresses. A caller that a policy denies
+// ejects healthy hosts, and with a limit on ejections it could leave the others with only hosts that they cannot reach. Without the
+// limit, a call's own attempts eject such a host too, and its remaining retries choose among all hosts.
+func tolerateDeniedCallers(c *clusterv3.Cluster) {
+	c.OutlierDetection.MaxEjectionPercent, c.OutlierDetection.ConsecutiveLocalOriginFailure = wrapUint32(100), wrapUint32(attempts-1)
+	c.CommonLbConfig.HealthyPanicThreshold = &typev3.Percent{Value: 50}
+	c.CommonLbConfig.UpdateMergeWindow = wrapDuration(0) // by default, an ejection can take a second to reach the workers
+}
+
+// meshCluster is like Cluster, but dials from the node, takes the name separately and assumes that c is valid.
 func meshCluster(name string, c ServiceCluster) *clusterv3.Cluster {
 	options := buildMeshOptions(c.Protocol, c.Backend)
 	if c.Imported {
@@ -131,8 +157,8 @@ func meshCluster(name string, c ServiceCluster) *clusterv3.Cluster {
 	out.TransportSocket = clientTLS(c)
 	out.PerConnectionBufferLimitBytes = chooseBufferLimit(c.Protocol)
 	sockets := []*corev3.SocketOption{buildHopOption(c.Protocol.Class())}
-	if c.Imported { // the other mesh chooses the address and the port
-		sockets = append(sockets, buildNoTokenOption())
+	if c.Imported {
+		sockets = append(sockets, buildNoTokenOption()) // only for fallBackToNode
 		if c.Protocol.Class() == port.ClassTCP {
 			sockets = append(sockets, buildPacingOption())
 		}

@@ -27,6 +27,8 @@ type LoadAssignment struct {
 type Endpoint struct {
 	// Addr is the address of its inbound listener: the pod's address and InboundPort.
 	Addr netip.AddrPort
+	// Fallback is optional, and has the other IP family. Envoy dials it if Addr fails or is slow.
+	Fallback netip.AddrPort
 	// Weight is relative to the other endpoints; 0 counts as 1.
 	Weight uint32
 	// Locality is the pod's locality.
@@ -62,6 +64,10 @@ func Endpoints(a LoadAssignment) *endpointv3.ClusterLoadAssignment {
 			out.Endpoints = append(out.Endpoints, group)
 		}
 		host := lbEndpoint(e)
+		if e.Fallback.IsValid() {
+			address := wrapAddress(socketAddress(e.Fallback.Addr().String(), uint32(e.Fallback.Port())))
+			host.GetEndpoint().AdditionalAddresses = []*endpointv3.Endpoint_AdditionalAddress{{Address: address}}
+		}
 		if a.Frames {
 			host.GetEndpoint().Hostname = framesHostname
 		}
@@ -84,6 +90,7 @@ func uniqueEndpoints(in []Endpoint) []Endpoint {
 			cmp.Compare(y.Weight, x.Weight),
 			cmp.Compare(x.Locality.Region, y.Locality.Region),
 			cmp.Compare(x.Locality.Zone, y.Locality.Zone),
+			x.Fallback.Compare(y.Fallback),
 		)
 	})
 	return slices.CompactFunc(out, func(x, y Endpoint) bool { return x.Addr == y.Addr })

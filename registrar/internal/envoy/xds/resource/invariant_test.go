@@ -184,7 +184,7 @@ func TestReferences(t *testing.T) {
 		spec := resourcetest.NewPod(t, "c1-eth0", "payments", "payments", ports)
 		pair := resource.SVID(spec.Identity, nil, nil)
 		known := map[string]bool{
-			resource.RoutesName: true, "no|cluster": true, resource.XDSCluster: true,
+			resource.RoutesName: true, "no|cluster": true, resource.XDSCluster: true, spec.Netns: true,
 			pair[0].GetName(): true, pair[1].GetName(): true, resource.Bundle(trustDomain, nil).GetName(): true,
 		}
 		resources := resourcetest.BuildPod(t, spec)

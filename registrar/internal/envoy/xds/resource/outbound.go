@@ -64,7 +64,8 @@ func OutboundHTTP(p Pod) (*listenerv3.Listener, error) {
 	hcm := buildOutboundManager(routes, model.HTTPDestination)
 	hcm.HttpFilters = append([]*hcmv3.HttpFilter{subsetFilter()}, hcm.GetHttpFilters()...)
 	hcm.AccessLog = requestsFrom(fromService(p.Service, calledPort), p.asCaller())
-	l := buildHTTPListener(p, OutboundHTTPListener(p.ID), OutboundHTTPPort, identityFilter(p.Identity), networkFilter(hcmName, packAny(hcm)))
+	l := buildHTTPListener(p, OutboundHTTPListener(p.ID), OutboundHTTPPort,
+		stateFilter(identityState(p.Identity), netnsState(p)), networkFilter(hcmName, packAny(hcm)))
 	l.AccessLog = append(reportNotHTTP(p.Service, p.asCaller()), reportNoRequest(p.Service, p.asCaller())...)
 	return describeChains(l, p, p.Service), nil
 }
@@ -134,9 +135,11 @@ func OutboundTCP(p Pod) (*listenerv3.Listener, error) {
 		return nil, err
 	}
 	proxy := onDemandProxy(outboundTCPStats, noCluster)
+	// Refused attempts could otherwise all be over before their ejection takes effect; see tolerateDeniedCallers.
+	proxy.BackoffOptions = &corev3.BackoffStrategy{BaseInterval: wrapDuration(model.DefaultBackoff), MaxInterval: wrapDuration(model.MaxBackoffFactor * model.DefaultBackoff)}
 	logConnectionsFrom(fromService(p.Service, connectedPort), p.asCaller(), proxy)
 	l := buildTCPListener(p, OutboundTCPListener(p.ID), OutboundTCPPort,
-		identityFilter(p.Identity), clusterFilter(dialedAddress), networkFilter(tcpProxyName, packAny(proxy)))
+		stateFilter(identityState(p.Identity), netnsState(p)), clusterFilter(dialedAddress), networkFilter(tcpProxyName, packAny(proxy)))
 	l.FilterChains[0].FilterChainMatch = &listenerv3.FilterChainMatch{PrefixRanges: convertPrefixes(p.VIPRanges)}
 	return describeChains(l, p, p.Service), nil
 }

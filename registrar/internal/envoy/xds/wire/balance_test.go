@@ -285,7 +285,7 @@ func TestWireNodeDies(t *testing.T) {
 	if out, err := p.Run(t.Context(), "ip", "link", "set", "eth0", "down"); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
-	m.monitorConnections()
+	m.monitorConnections(client)
 	var wg sync.WaitGroup
 	for i, beat := range beats {
 		wg.Go(func() {
@@ -298,7 +298,7 @@ func TestWireNodeDies(t *testing.T) {
 	wg.Wait()
 }
 
-// The only host of a service is never ejected, because it may recover at any moment.
+// Every attempt still tries the only host of a service, because it may recover at any moment.
 func TestWireOnlyHost(t *testing.T) {
 	t.Parallel()
 	m, client, _ := newReplicaMesh(t, 0)
@@ -307,8 +307,8 @@ func TestWireOnlyHost(t *testing.T) {
 	if got := m.assignAndCount(client, 20, only); !maps.Equal(got, map[string]int{"503": 20}) {
 		t.Errorf("got %v", got)
 	}
-	if n := m.envoy.Stat("cluster.payments_aether_internal.outlier_detection.ejections_active"); n != 0 {
-		t.Errorf("%d hosts are excluded", n)
+	if n := m.envoy.Stat("cluster.payments_aether_internal.upstream_cx_none_healthy"); n != 0 {
+		t.Errorf("%d attempts found no host", n)
 	}
 }
 

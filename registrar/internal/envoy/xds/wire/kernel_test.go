@@ -29,7 +29,7 @@ func TestWireSendBuffer(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := fmt.Sprintf(",tb%d,", resource.SendBuffer)
-	dialed, dialedErr := m.lab.Node.Run(t.Context(), "ss", "-Htm", "dport", fmt.Sprint(resource.InboundPort))
+	dialed, dialedErr := client.Run(t.Context(), "ss", "-Htm", "dport", fmt.Sprint(resource.InboundPort))
 	accepted, acceptedErr := pod.Run(t.Context(), "ss", "-Htm", "sport", fmt.Sprint(resource.InboundPort))
 	if !strings.Contains(dialed, want) || !strings.Contains(accepted, want) {
 		t.Errorf("want %s in both sockets:\n%s (%v)\n%s (%v)", want, dialed, dialedErr, accepted, acceptedErr)

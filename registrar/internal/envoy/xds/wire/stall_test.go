@@ -17,9 +17,9 @@ import (
 // monitorTimeout replaces the registrar's timeout for unreachable peers.
 const monitorTimeout = 5 * time.Second
 
-// monitorConnections does what the registrar does about unreachable peers, until the test finishes.
-func (m *mesh) monitorConnections() {
-	monitor := connection.Monitor{Path: m.lab.Node.Path, Port: resource.InboundPort, Timeout: monitorTimeout}
+// monitorConnections does what the registrar does about a client's unreachable peers, until the test finishes.
+func (m *mesh) monitorConnections(client *meshPod) {
+	monitor := connection.Monitor{Path: client.Path, Ports: []uint16{resource.InboundPort}, Timeout: monitorTimeout}
 	done := make(chan struct{})
 	m.Cleanup(func() { <-done })
 	go func() {
@@ -55,7 +55,7 @@ func TestWireTCPServerStopsReading(t *testing.T) {
 				case <-t.Context().Done():
 				}
 			})
-			m.monitorConnections()
+			m.monitorConnections(client)
 			c, err := client.DialContext(t.Context(), "tcp", "198.18.0.10:5432")
 			if err != nil {
 				t.Fatal(err)

@@ -3,7 +3,18 @@ package wire_test
 import (
 	"net"
 	"net/netip"
+	"slices"
+	"strings"
 	"testing"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	commonfilterstatev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/common/set_filter_state/v3"
+	setfilterstatev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/set_filter_state/v3"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protopath"
+	"google.golang.org/protobuf/reflect/protorange"
+	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/api/port"
@@ -12,11 +23,28 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/inbound"
 )
 
-// Envoy runs as root on the node. If another mesh names a local pod as its ingress, Envoy's connection is still
-// plaintext to that pod, and does not pass as a probe.
+// omitNetns changes an outbound listener so that it sets no network namespace, as in v0.6.0.
+func omitNetns(m proto.Message) {
+	if l, ok := m.(*listenerv3.Listener); ok && l.GetTrafficDirection() == corev3.TrafficDirection_OUTBOUND {
+		_ = protorange.Range(l.ProtoReflect(), func(path protopath.Values) error { // it returns only the callback's errors
+			if part, ok := path.Index(-1).Value.Interface().(protoreflect.Message); ok {
+				if config, ok := part.Interface().(*setfilterstatev3.Config); ok {
+					config.OnNewConnection = slices.DeleteFunc(config.GetOnNewConnection(), func(v *commonfilterstatev3.FilterStateValue) bool {
+						return strings.HasSuffix(v.GetObjectKey(), "network_namespace")
+					})
+				}
+			}
+			return nil
+		})
+	}
+}
+
+// Until a listener of v0.6.0 has drained, Envoy dials for it as root on the node. If another mesh names a local pod as its
+// ingress, Envoy's connection is still plaintext to that pod, and does not pass as a probe.
 func TestWireImportIsNoProbe(t *testing.T) {
 	t.Parallel()
 	m := newMesh(t)
+	m.edit = omitNetns
 	client, target := m.addPod("alice", "alice", ""), m.lab.AddPod()
 	web, database := netip.AddrPortFrom(target.Addr, 80), netip.AddrPortFrom(target.Addr6, 5432)
 	target.ServeHTTP(t, web.String(), wiretest.Echo("target"))

@@ -12,6 +12,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
+	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/plugins/capture"
 )
 
@@ -99,7 +100,7 @@ func (l *Lab) RedirectServices(pod *Pod, httpPorts ...uint16) {
 	l.tb.Helper()
 	var rules strings.Builder
 	rules.WriteString("table inet services {\n chain output {\n  type nat hook output priority -101; policy accept;\n")
-	_, _ = fmt.Fprintf(&rules, "  oif lo accept\n  meta mark %d accept\n", capture.Mark)
+	_, _ = fmt.Fprintf(&rules, "  oif lo accept\n  meta mark %d accept\n  tcp dport %d accept\n", capture.Mark, port.MeshInbound)
 	for _, f := range [][2]string{{"ip daddr 10.96.0.0/16", "ip daddr 10.77.0.0/16"}, {"ip6 daddr fd96::/64", "ip6 daddr fd77::/64"}} {
 		for _, number := range httpPorts {
 			_, _ = fmt.Fprintf(&rules, "  %s tcp dport %d redirect to :15003\n", f[0], number)

@@ -37,17 +37,26 @@ Cluster/payments.aether.internal:
   outlier_detection:
     interval: 5s
     base_ejection_time: 5s
-    max_ejection_percent: 50
+    max_ejection_percent: 100
     enforcing_consecutive_5xx: 0
     enforcing_success_rate: 0
     enforcing_consecutive_gateway_failure: 0
     split_external_local_origin_errors: true
-    consecutive_local_origin_failure: 5
+    consecutive_local_origin_failure: 2
     enforcing_consecutive_local_origin_failure: 100
     enforcing_local_origin_success_rate: 0
     max_ejection_time: 30s
-  upstream_bind_config: {socket_options: [{description: IP_FREEBIND, name: "15", int_value: "1"}]}
-  common_lb_config: {healthy_panic_threshold: {value: 1}}
+  upstream_bind_config:
+    source_address: {address: 0.0.0.0, port_value: 0}
+    socket_options:
+    - {description: IP_FREEBIND, name: "15", int_value: "1"}
+    - {description: IP_BIND_ADDRESS_NO_PORT, name: "24", int_value: "1"}
+    extra_source_addresses: [{address: {address: '::', port_value: 0}}]
+    local_address_selector:
+      name: envoy.upstream.local_address_selector.filter_state_override
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.local_address_selectors.filter_state_override.v3.Config
+  common_lb_config: {healthy_panic_threshold: {value: 50}, update_merge_window: 0s}
   transport_socket:
     name: envoy.transport_sockets.tls
     typed_config:
@@ -112,17 +121,26 @@ Cluster/payments.aether.internal:9090:
   outlier_detection:
     interval: 5s
     base_ejection_time: 5s
-    max_ejection_percent: 50
+    max_ejection_percent: 100
     enforcing_consecutive_5xx: 0
     enforcing_success_rate: 0
     enforcing_consecutive_gateway_failure: 0
     split_external_local_origin_errors: true
-    consecutive_local_origin_failure: 5
+    consecutive_local_origin_failure: 2
     enforcing_consecutive_local_origin_failure: 100
     enforcing_local_origin_success_rate: 0
     max_ejection_time: 30s
-  upstream_bind_config: {socket_options: [{description: IP_FREEBIND, name: "15", int_value: "1"}]}
-  common_lb_config: {healthy_panic_threshold: {value: 1}}
+  upstream_bind_config:
+    source_address: {address: 0.0.0.0, port_value: 0}
+    socket_options:
+    - {description: IP_FREEBIND, name: "15", int_value: "1"}
+    - {description: IP_BIND_ADDRESS_NO_PORT, name: "24", int_value: "1"}
+    extra_source_addresses: [{address: {address: '::', port_value: 0}}]
+    local_address_selector:
+      name: envoy.upstream.local_address_selector.filter_state_override
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.local_address_selectors.filter_state_override.v3.Config
+  common_lb_config: {healthy_panic_threshold: {value: 50}, update_merge_window: 0s}
   transport_socket:
     name: envoy.transport_sockets.tls
     typed_config:
@@ -214,17 +232,26 @@ Cluster/198.18.0.10:5432:
   outlier_detection:
     interval: 5s
     base_ejection_time: 5s
-    max_ejection_percent: 50
+    max_ejection_percent: 100
     enforcing_consecutive_5xx: 0
     enforcing_success_rate: 0
     enforcing_consecutive_gateway_failure: 0
     split_external_local_origin_errors: true
-    consecutive_local_origin_failure: 5
+    consecutive_local_origin_failure: 2
     enforcing_consecutive_local_origin_failure: 100
     enforcing_local_origin_success_rate: 0
     max_ejection_time: 30s
-  upstream_bind_config: {socket_options: [{description: SO_SNDBUF, level: "1", name: "7", int_value: "2097152"}]}
-  common_lb_config: {healthy_panic_threshold: {value: 1}}
+  upstream_bind_config:
+    source_address: {address: 0.0.0.0, port_value: 0}
+    socket_options:
+    - {description: SO_SNDBUF, level: "1", name: "7", int_value: "2097152"}
+    - {description: IP_BIND_ADDRESS_NO_PORT, name: "24", int_value: "1"}
+    extra_source_addresses: [{address: {address: '::', port_value: 0}}]
+    local_address_selector:
+      name: envoy.upstream.local_address_selector.filter_state_override
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.local_address_selectors.filter_state_override.v3.Config
+  common_lb_config: {healthy_panic_threshold: {value: 50}, update_merge_window: 0s}
   transport_socket:
     name: envoy.transport_sockets.tls
     typed_config:
@@ -289,17 +316,26 @@ Cluster/http://198.18.0.10:8080:
   outlier_detection:
     interval: 5s
     base_ejection_time: 5s
-    max_ejection_percent: 50
+    max_ejection_percent: 100
     enforcing_consecutive_5xx: 0
     enforcing_success_rate: 0
     enforcing_consecutive_gateway_failure: 0
     split_external_local_origin_errors: true
-    consecutive_local_origin_failure: 5
+    consecutive_local_origin_failure: 2
     enforcing_consecutive_local_origin_failure: 100
     enforcing_local_origin_success_rate: 0
     max_ejection_time: 30s
-  upstream_bind_config: {socket_options: [{description: IP_FREEBIND, name: "15", int_value: "1"}]}
-  common_lb_config: {healthy_panic_threshold: {value: 1}}
+  upstream_bind_config:
+    source_address: {address: 0.0.0.0, port_value: 0}
+    socket_options:
+    - {description: IP_FREEBIND, name: "15", int_value: "1"}
+    - {description: IP_BIND_ADDRESS_NO_PORT, name: "24", int_value: "1"}
+    extra_source_addresses: [{address: {address: '::', port_value: 0}}]
+    local_address_selector:
+      name: envoy.upstream.local_address_selector.filter_state_override
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.local_address_selectors.filter_state_override.v3.Config
+  common_lb_config: {healthy_panic_threshold: {value: 50}, update_merge_window: 0s}
   transport_socket:
     name: envoy.transport_sockets.tls
     typed_config:

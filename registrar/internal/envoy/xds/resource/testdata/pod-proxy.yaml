@@ -21,6 +21,10 @@ Listener/out-http|c1-eth0:
           factory_key: envoy.hashable_string
           format_string: {text_format_source: {inline_string: 'spiffe://td.test/ns/default/sa/front'}}
           shared_with_upstream: ONCE
+        - object_key: envoy.network.upstream_bind_override.network_namespace
+          factory_key: envoy.hashable_string
+          format_string: {text_format_source: {inline_string: /run/portolan/netns/c1-eth0}}
+          shared_with_upstream: ONCE
     - $ref: parts/proxies/out_http
       typed_config:
         rds: {route_config_name: routes|destination}
@@ -96,6 +100,10 @@ Listener/out-tcp|c1-eth0:
         - object_key: envoy.tls.certificate_mappers.on_demand_secret
           factory_key: envoy.hashable_string
           format_string: {text_format_source: {inline_string: 'spiffe://td.test/ns/default/sa/front'}}
+          shared_with_upstream: ONCE
+        - object_key: envoy.network.upstream_bind_override.network_namespace
+          factory_key: envoy.hashable_string
+          format_string: {text_format_source: {inline_string: /run/portolan/netns/c1-eth0}}
           shared_with_upstream: ONCE
     - name: envoy.filters.network.set_filter_state
       typed_config:

@@ -385,6 +385,7 @@ Listener/services-http|c1-eth0:
     - $ref: parts/proxies/out_tcp
       typed_config:
         $call: source|default/payments|%CLUSTER_METADATA(portolan:called)%%METADATA(UPSTREAM_HOST:portolan:tag)%
+        backoff_options: null
     metadata: {filter_metadata: {portolan: {local: out|c1-eth0|default/payments|}}}
     transport_socket: {$ref: parts/listener-tls/out_tcp}
     name: tcp
@@ -460,6 +461,7 @@ Listener/services-tcp|c1-eth0:
     - $ref: parts/proxies/out_tcp
       typed_config:
         $call: source|default/payments|%CLUSTER_METADATA(portolan:called)%%METADATA(UPSTREAM_HOST:portolan:tag)%
+        backoff_options: null
     filter_chain_match: null
   per_connection_buffer_limit_bytes: 131072
   listener_filters:
@@ -568,6 +570,7 @@ Listener/services-pod|c1-eth0:
         $call: 'source|default/payments|tcp://%UPSTREAM_PEER_URI_SAN%:'
         on_demand: null
         max_connect_attempts: null
+        backoff_options: null
     filter_chain_match: null
   per_connection_buffer_limit_bytes: 131072
   listener_filters:

@@ -31,6 +31,10 @@ out_http/http:
         factory_key: envoy.hashable_string
         format_string: {text_format_source: {inline_string: 'spiffe://td.test/ns/default/sa/payments'}}
         shared_with_upstream: ONCE
+      - object_key: envoy.network.upstream_bind_override.network_namespace
+        factory_key: envoy.hashable_string
+        format_string: {text_format_source: {inline_string: /run/portolan/netns/c1-eth0}}
+        shared_with_upstream: ONCE
   - {$ref: parts/proxies/out_http}
   metadata: {filter_metadata: {portolan: {local: out|c1-eth0|default/payments|}}}
   transport_socket: {$ref: parts/listener-tls/out_http}
@@ -65,6 +69,10 @@ out_tcp/tcp:
       - object_key: envoy.tls.certificate_mappers.on_demand_secret
         factory_key: envoy.hashable_string
         format_string: {text_format_source: {inline_string: 'spiffe://td.test/ns/default/sa/payments'}}
+        shared_with_upstream: ONCE
+      - object_key: envoy.network.upstream_bind_override.network_namespace
+        factory_key: envoy.hashable_string
+        format_string: {text_format_source: {inline_string: /run/portolan/netns/c1-eth0}}
         shared_with_upstream: ONCE
   - name: envoy.filters.network.set_filter_state
     typed_config:

@@ -260,6 +260,7 @@ out_tcp:
       filter: {$ref: parts/log-filters/out_tcp/records}
       typed_config: {$ref: parts/loggers/out_tcp/records}
     max_connect_attempts: 10
+    backoff_options: {base_interval: 0.005s, max_interval: 0.050s}
     access_log_options: {flush_access_log_on_connected: true}
     $namespace: default
     $call: source|default/payments|%CLUSTER_METADATA(portolan:called)%
