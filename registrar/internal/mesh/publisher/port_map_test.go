@@ -35,6 +35,12 @@ func (m *memoryPortMap) Replace(all map[netip.AddrPort]model.Destination) error 
 	return m.Update(all)
 }
 
+func (m *memoryPortMap) Read() (map[netip.AddrPort]model.Destination, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return maps.Clone(m.entries), nil
+}
+
 func (m *memoryPortMap) edit(change func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
