@@ -22,7 +22,7 @@ rules:
 - apiGroups: [networking.k8s.io]
   resources: [networkpolicies] # to keep the mesh from bypassing or breaking them
   verbs: [list, watch]
-# Of these policies it reads only the metadata, to notice that they exist or change.
+# Of these policies it reads only the metadata, to name them as a possible cause of a blocked call.
 - apiGroups: [crd.projectcalico.org, projectcalico.org]
   resources: [networkpolicies, globalnetworkpolicies]
   verbs: [list, watch]
