@@ -117,11 +117,11 @@ func TestCleartextClient(t *testing.T) {
 func TestCleartextBetweenMeshes(t *testing.T) {
 	t.Parallel()
 	lab := wiretest.NewLab(t)
-	a := newCleartextMesh(t, lab, netip.MustParseAddr("10.77.0.1")) // where mesh-b's Envoy runs
 	b := newWireMesh(t, lab, "mesh-b.example")
+	client := b.addPod("client", 0)
+	a := newCleartextMesh(t, lab, client.Addr)
 	b.SetPeers([]model.Peer{{Name: "a", TrustDomain: a.domain, Roots: a.ca.PEM}})
 	b.importService(a.wireMesh, a.ingress, a.toB, (<-a.exports)[0])
-	client := b.addPod("client", 0)
 	database := netip.AddrPortFrom(b.names.waitFor(t, nameInA).V4, 5432)
 	lab.RedirectTCP(client, b.vips, database)
 	for authority, want := range map[string]string{nameInA: "8080", nameInA + ":8080": "8080", nameInA + ":9090": "9090", "p9090." + nameInA: "9090", nameInA + ":7070": ""} {
