@@ -109,7 +109,7 @@ func startStores(t *testing.T, a, b cluster) stores {
 	for _, c := range []cluster{a, b} {
 		c.kubectl(t, "", "-n", "store", "rollout", "status", "--timeout=120s", "deployment")
 	}
-	a.kubectl(t, "", "annotate", "namespace", "store", annotation.KeyAllowPrefix+"payments=*=anyone")
+	a.kubectl(t, "", "annotate", "namespace", "store", annotation.KeyAllow+"=*=anyone")
 	exportToB(t, a, b, "payments.store.svc")
 	b.kubectl(t, "", "-n", "store", "annotate", "service", "payments", annotation.KeyFailover+"="+a.name)
 	b.awaitImport(t, "mesh-a.payments.store.svc")
