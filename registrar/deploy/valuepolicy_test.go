@@ -270,16 +270,12 @@ func checkKeysWithoutValue(t *testing.T, server *apiservertest.Server) {
 	u := connectHelmUser(t, server, valueNamespace)
 	const deployment = `{apiVersion: apps/v1, kind: Deployment, metadata: {name: applied}, spec: {selector: {matchLabels: {app: x}},
   template: {metadata: {labels: {app: x}, annotations: {%s}}, spec: {containers: [{name: app, image: app}]}}}}`
-	for manifest, key := range map[string]string{
-		deployment: annotation.KeyAllow, "{apiVersion: v1, kind: Namespace, metadata: {name: applied, annotations: {%s}}}": annotation.KeyAllowPrefix + "db",
-	} {
-		apply := func(annotations string) string {
-			return "kubectl apply --validate=false -f - <<< '---\n" + fmt.Sprintf(manifest, annotations) + "'"
-		}
-		u.wantError(t, apply(key+": "), "denied request: "+key)
-		u.run(t, apply(key+`: "*=none", example.org/other: `))
-		u.wantError(t, apply(key+": "), "denied request: "+key)
+	apply := func(annotations string) string {
+		return "kubectl apply --validate=false -f - <<< '---\n" + fmt.Sprintf(deployment, annotations) + "'"
 	}
+	u.wantError(t, apply(annotation.KeyAllow+": "), annotation.KeyAllow+" has no value")
+	u.run(t, apply(annotation.KeyExportTo+": none, example.org/other: "))
+	u.wantError(t, apply(annotation.KeyExportTo+": "), annotation.KeyExportTo+" has no value")
 }
 
 // A rejection names the key, the mistake and the fix.

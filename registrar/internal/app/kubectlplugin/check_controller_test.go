@@ -13,7 +13,7 @@ import (
 func TestCheckController(t *testing.T) {
 	const script = `
 case "$*" in
-*"get --raw"*portolan-controller*) echo '{"items": [{"metadata": {"name": "controller-a"},
+*"get --raw"*/pods*portolan-controller*) echo '{"items": [{"metadata": {"name": "controller-a"},
   "status": {"containerStatuses": [{"name": "controller", "ready": %t, "state": {"running": {"startedAt": %q}}}]}}]}' ;;
 *"get --raw"*) echo '{}' ;;
 *"get nodes"*) printf 'node1' ;;

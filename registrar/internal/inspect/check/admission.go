@@ -51,7 +51,7 @@ func judgeAdmission(a kubectl.Admission) *Result {
 		})
 	case isAffected:
 		out.Found = "only Namespaces are checked on Kubernetes " + a.Version + ", so run kubectl portolan lint for workloads"
-	case !matchesWorkloads:
+	case !matchesWorkloads && len(out.Warnings) == 0: // a missing policy has another fix
 		out.Warnings = append(out.Warnings, Finding{
 			Cause: "the API server does not check the mesh's keys on workloads, although Kubernetes " + a.Version + " can",
 			Fix:   "run helm upgrade, or set admissionScope=all (with Kustomize, remove the component admission-namespaces)",

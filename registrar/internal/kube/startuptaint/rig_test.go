@@ -128,10 +128,14 @@ func (r rig) awaitTaints(t *testing.T, name string, want ...corev1.Taint) {
 	wait.For(t, func() string { return r.compareTaints(t, name, want...) })
 }
 
-func newLogger(t *testing.T) *slog.Logger { return slog.New(slog.NewTextHandler(t.Output(), nil)) }
+func newLogger(t *testing.T) *slog.Logger {
+	t.Helper()
+	return slog.New(slog.NewTextHandler(t.Output(), nil))
+}
 
 // start calls run until stop is called or the test ends. stopped is closed when run has returned.
 func start(t *testing.T, run func(context.Context)) (stop func(), stopped <-chan struct{}) {
+	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{})
 	t.Cleanup(func() { <-done })
