@@ -26,23 +26,37 @@ type streamRelay struct {
 // relayMessage sends a message to the server. Only the goroutine that reads the client may call it. A failure resets the
 // client's connection, whose handshake could not wait for the server.
 func (s *service) relayMessage(ctx context.Context, r *streamRelay, origin conntrack.Tuple, message []byte) {
+	var err error
 	if r.server == nil {
-		conn, err := s.relay.dial("tcp", origin)
-		if err != nil {
-			resetConn(r.client.conn)
-			return
-		}
-		r.server, r.done = &frameWriter{conn: conn}, make(chan struct{})
-		s.streams.Add(1)
-		s.running.Go(func() {
-			defer s.streams.Add(-1)
-			defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-			r.passResponses()
-		})
+		err = s.connectRelay(ctx, r, origin, message)
+	} else {
+		err = r.server.write(message, time.Now().Add(relayTimeout))
 	}
-	if err := r.server.write(message, time.Now().Add(relayTimeout)); err != nil {
+	if err != nil {
 		resetConn(r.client.conn)
 	}
+}
+
+// connectRelay sends the first message, and only then starts to read. A reader would take a refused connection for a closed
+// one if the write has consumed the socket's error.
+func (s *service) connectRelay(ctx context.Context, r *streamRelay, origin conntrack.Tuple, message []byte) error {
+	conn, err := s.relay.dial("tcp", origin)
+	if err != nil {
+		return err
+	}
+	server, stop := &frameWriter{conn: conn}, context.AfterFunc(ctx, func() { _ = conn.Close() })
+	if err := server.write(message, time.Now().Add(relayTimeout)); err != nil { // closes conn
+		stop()
+		return err
+	}
+	r.server, r.done = server, make(chan struct{})
+	s.streams.Add(1)
+	s.running.Go(func() {
+		defer s.streams.Add(-1)
+		defer stop()
+		r.passResponses()
+	})
+	return nil
 }
 
 // passResponses copies whole messages, because mesh DNS writes its own responses to the same connection.
