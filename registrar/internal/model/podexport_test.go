@@ -1,11 +1,10 @@
-package model_test
+package model
 
 import (
 	"testing"
 
 	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/api/annotation"
-	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
 // Only a written entry for the port or for "*" counts. The rule that Envoy gets agrees with what the commands report.
@@ -34,8 +33,8 @@ func TestLacksEntry(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		lacks := model.PodExport{Port: 80, NeedsEntry: true}.LacksEntry(resolved.Rule)
-		admits := model.RequireEntries(resolved.Rule).Allows(80, access.Caller{ID: "spiffe://b.example/ns/shop/sa/web"}, "a.example")
+		lacks := PodExport{Port: 80, NeedsEntry: true}.LacksEntry(resolved.Rule)
+		admits := RequireEntries(resolved.Rule).Allows(80, access.Caller{ID: "spiffe://b.example/ns/shop/sa/web"}, "a.example")
 		if lacks != tt.lacks || admits == tt.lacks {
 			t.Errorf("%s: %q lacks an entry: %t, and admits the peer: %t", name, resolved.Rule, lacks, admits)
 		}

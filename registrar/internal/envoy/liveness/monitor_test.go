@@ -35,7 +35,7 @@ func TestMain(m *testing.M) {
 func serve(behavior, path string) {
 	listener, err := net.Listen("unix", path)
 	for err == nil {
-		fmt.Println("ready")
+		fmt.Fprintln(os.Stdout, "ready")
 		var conn net.Conn
 		if conn, err = listener.Accept(); err != nil {
 			break
@@ -139,8 +139,13 @@ func TestHangClock(t *testing.T) {
 		state       string
 		used, wants time.Duration
 	}{
-		{"S", 0, time.Second}, {"T", 0, time.Second}, {"", 0, time.Second},
-		{"R", time.Second, time.Second}, {"R", tick, tick}, {"R", 0, 0}, {"D", 0, 0},
+		{"S", 0, time.Second},
+		{"T", 0, time.Second},
+		{"", 0, time.Second},
+		{"R", time.Second, time.Second},
+		{"R", tick, tick},
+		{"R", 0, 0},
+		{"D", 0, 0},
 	} {
 		var c hangClock
 		c.add(threadSample{state: "R", cpu: time.Hour}, time.Second)
