@@ -91,9 +91,6 @@ func startCluster(tb testing.TB, name, address string, options node.Options) *Cl
 		}
 		must(tb, c.Mesh.Close(ctx))
 	})
-	// Both clusters have the same pod IPs, so each hides them as a network plugin would.
-	_, err = c.Mesh.Exec(tb.Context(), "nft", "table ip outbound { chain hide { type nat hook postrouting priority srcnat; oifname mesh0 masquerade; }; }")
-	must(tb, err)
 	return c
 }
 

@@ -5,6 +5,8 @@ import (
 	"strconv"
 
 	"github.com/containernetworking/plugins/pkg/ns"
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
 	"github.com/vishvananda/netlink"
 )
 
@@ -69,8 +71,30 @@ func moveInterface(name string, pid int, to linkEnd) error {
 				return err
 			}
 		}
+		if err := masqueradePods(); err != nil {
+			return err
+		}
 		return netlink.LinkSetUp(link)
 	})
+}
+
+// masqueradePods hides the pods' addresses on the link as a network plugin would, because both meshes have the same ones.
+// It needs no nft program, which a machine that runs the demo may lack.
+func masqueradePods() error {
+	var conn nftables.Conn
+	table := conn.AddTable(&nftables.Table{Family: nftables.TableFamilyIPv4, Name: "outbound"})
+	chain := conn.AddChain(&nftables.Chain{
+		Table: table, Name: "hide", Type: nftables.ChainTypeNAT, Hooknum: nftables.ChainHookPostrouting, Priority: nftables.ChainPriorityNATSource,
+	})
+	conn.AddRule(&nftables.Rule{Table: table, Chain: chain, Exprs: []expr.Any{
+		&expr.Meta{Key: expr.MetaKeyOIFNAME, Register: 1},
+		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte(linkName + "\x00")},
+		&expr.Masq{},
+	}})
+	if err := conn.Flush(); err != nil {
+		return fmt.Errorf("masquerade the pods on %s: %w", linkName, err)
+	}
+	return nil
 }
 
 // withLink calls f in the network namespace of the interface.

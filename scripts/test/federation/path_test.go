@@ -58,16 +58,12 @@ func TestExplainBlockedIngress(t *testing.T) {
 // Calls to an import leave from the caller's pod, so a rule for that pod's address stops them, even with pooled connections.
 func TestImportLeavesFromPod(t *testing.T) {
 	p := startPair(t, 1)
-	found, err := p.client.Lookup(t.Context(), payments)
-	if err != nil || len(found.Addresses) == 0 {
-		t.Fatalf("%+v: %v", found, err)
-	}
 	awaitCalls := func(want bool) {
 		t.Helper()
 		wait.For(t, func() string {
 			reply, _ := p.client.Curl(t.Context(), "http://"+payments+":9090/")
-			_, err := p.client.TCP(t.Context(), net.JoinHostPort(found.Addresses[0], "5432"), "hello")
-			return describeMismatch(fmt.Sprint(reply.Status == 200, err == nil), fmt.Sprint(want, want))
+			raw, _ := p.client.TCP(t.Context(), payments+":5432")
+			return describeMismatch(fmt.Sprint(reply.Status == 200, raw.Banner != ""), fmt.Sprint(want, want))
 		})
 	}
 	awaitCalls(true)
