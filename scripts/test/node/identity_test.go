@@ -21,6 +21,8 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/vishvananda/netlink"
+
 	"github.com/portolan-mesh/portolan/scripts/harness/answer"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 )
@@ -225,8 +227,14 @@ func TestIdentityOnTheWire(t *testing.T) {
 		waitHealthy(t, n, port, 1)
 	}
 	v := newStaleView(t, n, pods[0], payments)
-	web := startCallee(t, "127.0.0.1", []string{"h2", "http/1.1"}, (*callee).serveHTTP)
-	database := startCallee(t, "127.0.0.2", nil, (*callee).serveTCP)
+	// The callers dial from their pods, so the callees need addresses of the node that are not loopback.
+	for _, address := range []string{"192.0.2.1", "192.0.2.2"} {
+		if err := netlink.AddrAdd(&netlink.Device{Index: 1}, &netlink.Addr{IPNet: netlink.NewIPNet(net.ParseIP(address))}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	web := startCallee(t, "192.0.2.1", []string{"h2", "http/1.1"}, (*callee).serveHTTP)
+	database := startCallee(t, "192.0.2.2", nil, (*callee).serveTCP)
 	for _, p := range v.ports {
 		at := web.addr
 		if p.tcp {

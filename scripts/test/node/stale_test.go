@@ -255,7 +255,9 @@ func TestStaleEndpoints(t *testing.T) {
 func TestReusedAddress(t *testing.T) {
 	n := startNode(t, node.Options{Relay: true})
 	right := addPod(t, n, stalePod("right", "payments", "8080,9090=h2,5432=tcp"))
-	old := addPod(t, n, stalePod("old", "payments", "8080,9090=h2,5432=tcp"))
+	first := stalePod("old", "payments", "8080,9090=h2,5432=tcp")
+	first.IP = netip.MustParseAddr("10.88.1.1") // so that it has the MAC address of its successors, which the client caches
+	old := addPod(t, n, first)
 	client := addClient(t, n, "client")
 	for _, port := range []uint16{8080, 9090, 5432} {
 		waitHealthy(t, n, port, 2)

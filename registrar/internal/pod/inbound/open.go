@@ -99,7 +99,7 @@ func omitMeshHops(all []connection.Open) []connection.Open {
 		if c.HasListener {
 			return ends[conntrack.Tuple{From: c.Remote, To: c.Local}] || c.Local.Addr().IsLoopback() && local[c.Remote]
 		}
-		return redirected[c.Local] || c.HasMark(marks...)
+		return redirected[c.Local] || isMeshDial(c, marks)
 	})
 }
 

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/plugins/capture"
 	"github.com/portolan-mesh/portolan/plugins/connection"
 	"github.com/portolan-mesh/portolan/plugins/netns"
@@ -50,8 +51,13 @@ func selectCandidates(all []connection.Open, selects func(netip.AddrPort) bool) 
 	}
 	return slices.DeleteFunc(all, func(c connection.Open) bool {
 		// Conntrack soon forgets a half-closed connection, which would then look as if it was never redirected.
-		return !c.IsEstablished() || c.HasListener || c.HasMark(capture.ListTLSMarks()...) || unpaired[c.Local] <= 0 || !selects(c.Remote)
+		return !c.IsEstablished() || c.HasListener || isMeshDial(c, capture.ListTLSMarks()) || unpaired[c.Local] <= 0 || !selects(c.Remote)
 	})
+}
+
+// isMeshDial reports whether a connection has one of the marks, or calls a mesh hostname. Only the port identifies the latter.
+func isMeshDial(c connection.Open, marks []uint32) bool {
+	return c.HasMark(marks...) || c.Remote.Port() == port.MeshInbound
 }
 
 func confirmUncaptured(path string, candidates []connection.Open) ([]connection.Open, error) {

@@ -124,7 +124,7 @@ func countOutgoing(path string, selects func(netip.AddrPort) bool) (open, connec
 	open, connecting = map[Destination]int{}, map[Destination]int{}
 	marks := listMeshMarks()
 	for _, c := range all {
-		if c.IsConnecting() && !c.HasMark(marks...) {
+		if c.IsConnecting() && !isMeshDial(c, marks) {
 			connecting[Destination{AddrPort: c.Remote}]++
 		}
 	}
