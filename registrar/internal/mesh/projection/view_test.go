@@ -163,7 +163,7 @@ func TestClusterContent(t *testing.T) {
 		},
 		Endpoints: []ClusterEndpoint{
 			{Addr: b.Addresses[0], Weight: 1, Health: model.Healthy, UID: "b"},
-			{Addr: a.Addresses[0], Weight: 7, Health: model.Draining, UID: "a", Locality: a.Locality, Metadata: a.Metadata},
+			{Addr: a.Addresses[0], Other: netip.AddrPortFrom(a.Addresses[1], 0), Weight: 7, Health: model.Draining, UID: "a", Locality: a.Locality, Metadata: a.Metadata},
 		},
 	})
 }
