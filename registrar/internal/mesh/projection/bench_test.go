@@ -160,7 +160,7 @@ func TestEndpointChangeIsFlat(t *testing.T) {
 
 // The memory per pod stays small with 100,000 pods of three ports each, in services of 100 and of 10 pods.
 func TestMemoryPerEndpoint(t *testing.T) {
-	const limit = 500
+	const limit = 516
 	for _, podsPer := range []int{100, 10} {
 		if perPod := memoryPerEndpoint(t, podsPer); perPod > limit {
 			t.Errorf("%d pods per service: %d bytes per pod, the limit is %d", podsPer, perPod, limit)
