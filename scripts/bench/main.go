@@ -25,6 +25,7 @@ func allRows() []measure.Row[*rig] {
 		{Name: "request", Measure: scripted(measureRequestCost), Purpose: "What a request costs, compared with hand-configured proxies"},
 		{Name: "connection", Measure: scripted(measureConnectionCost), Purpose: "What a raw TCP connection costs, compared with hand-configured proxies"},
 		{Name: "release", Measure: scripted(compareWithRelease), Purpose: "What a request and a new connection cost, compared with the latest release"},
+		{Name: "connection-age", Measure: scripted(measureConnectionAge), Purpose: "What the maximum age of connections costs a full node"},
 		{Name: "stream", Measure: scripted(measureStream), Purpose: "How fast one raw TCP connection is, compared with releases"},
 		{Name: "traffic", Measure: scripted(measureThroughput), Purpose: "How much throughput the mesh loses on one node"},
 		{Name: "metrics", Measure: metricsOfCalls, Purpose: "What call metrics and the access log cost"},
