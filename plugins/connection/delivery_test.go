@@ -10,7 +10,6 @@ import (
 	"testing/synctest"
 	"time"
 
-
 	"github.com/portolan-mesh/portolan/plugins/connection"
 	"github.com/portolan-mesh/portolan/scripts/harness/netnstest"
 	"github.com/portolan-mesh/portolan/scripts/harness/streamtest"

@@ -229,7 +229,7 @@ func TestIdentityOnTheWire(t *testing.T) {
 	v := newStaleView(t, n, pods[0], payments)
 	// The callers dial from their pods, so the callees need addresses of the node that are not loopback.
 	for _, address := range []string{"192.0.2.1", "192.0.2.2"} {
-		if err := netlink.AddrAdd(&netlink.Device{Index: 1}, &netlink.Addr{IPNet: netlink.NewIPNet(net.ParseIP(address))}); err != nil {
+		if err := netlink.AddrAdd(&netlink.Device{Index: 1}, &netlink.Addr{IPNet: netlink.NewIPNet(netip.MustParseAddr(address).AsSlice())}); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -87,6 +87,7 @@ func (c *cluster) holdPooledConnections(t *testing.T, client *node.Pod) (check f
 		dials = append(dials, addPacketRule(t, allowed, fmt.Sprint("port", number), "prerouting priority -400", fmt.Sprint("iif != lo tcp flags syn tcp dport ", number, " counter")))
 	}
 	return func(t *testing.T) {
+		t.Helper()
 		awaitClosed(t, toDenied...)
 		for _, rule := range dials {
 			wait.Until(t, "Envoy has replaced its connection to "+rule.table, func() bool { return rule.countPackets(t) > 0 })

@@ -14,6 +14,8 @@ const (
 	// hashableString is the type of the values that can be part of a pool's key or a request's hash.
 	hashableString = "envoy.hashable_string"
 
+	// callerKey tells the pools of different callers apart.
+	callerKey = "portolan.caller"
 	// clusterKey selects the cluster of a TCP proxy.
 	clusterKey = "envoy.tcp_proxy.cluster"
 	// netnsKey selects the network namespace in which a cluster with buildPodBinding dials.
@@ -27,15 +29,28 @@ const (
 )
 
 // identityFilter sets the certificate for the connections to pods.
-func identityFilter(id model.Identity) *listenerv3.Filter { return stateFilter(identityState(id)) }
+func identityFilter(id model.Identity) *listenerv3.Filter {
+	return stateFilter(buildPoolState(identityKey, OutboundSecret(id)))
+}
+
+// callerFilter makes the connections to pods leave from p, with its certificate. It then sets the other values.
+func callerFilter(p Pod, others ...*commonfilterstatev3.FilterStateValue) *listenerv3.Filter {
+	return stateFilter(append(buildCallerStates(OutboundSecret(p.Identity), escapeFormat(p.Netns)), others...)...)
+}
 
 // clusterFilter sets the cluster of the TCP proxy to a property of the connection.
 func clusterFilter(format string) *listenerv3.Filter {
 	return stateFilter(buildState(clusterKey, format))
 }
 
-func identityState(id model.Identity) *commonfilterstatev3.FilterStateValue {
-	return buildPoolState(identityKey, OutboundSecret(id))
+// buildCallerStates returns the values that select a certificate and a network namespace. Only their combination is hashable. Envoy
+// hashes several values in an order that differs by connection, which would give each caller several pools.
+func buildCallerStates(secret, netns string) []*commonfilterstatev3.FilterStateValue {
+	states := []*commonfilterstatev3.FilterStateValue{
+		buildPoolState(identityKey, secret), buildPoolState(netnsKey, netns), buildPoolState(callerKey, netns+" "+secret),
+	}
+	states[0].FactoryKey, states[1].FactoryKey = "envoy.string", "envoy.string"
+	return states
 }
 
 func netnsState(p Pod) *commonfilterstatev3.FilterStateValue {

@@ -186,6 +186,7 @@ func TestReferences(t *testing.T) {
 		known := map[string]bool{
 			resource.RoutesName: true, "no|cluster": true, resource.XDSCluster: true, spec.Netns: true,
 			pair[0].GetName(): true, pair[1].GetName(): true, resource.Bundle(trustDomain, nil).GetName(): true,
+			spec.Netns + " " + resource.OutboundSecret(spec.Identity): true, // the key of the pod's pools
 		}
 		resources := resourcetest.BuildPod(t, spec)
 		for _, r := range resources {

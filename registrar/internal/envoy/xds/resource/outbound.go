@@ -65,7 +65,7 @@ func OutboundHTTP(p Pod) (*listenerv3.Listener, error) {
 	hcm.HttpFilters = append([]*hcmv3.HttpFilter{subsetFilter()}, hcm.GetHttpFilters()...)
 	hcm.AccessLog = requestsFrom(fromService(p.Service, calledPort), p.asCaller())
 	l := buildHTTPListener(p, OutboundHTTPListener(p.ID), OutboundHTTPPort,
-		stateFilter(identityState(p.Identity), netnsState(p)), networkFilter(hcmName, packAny(hcm)))
+		callerFilter(p), networkFilter(hcmName, packAny(hcm)))
 	l.AccessLog = append(reportNotHTTP(p.Service, p.asCaller()), reportNoRequest(p.Service, p.asCaller())...)
 	return describeChains(l, p, p.Service), nil
 }
@@ -139,7 +139,7 @@ func OutboundTCP(p Pod) (*listenerv3.Listener, error) {
 	proxy.BackoffOptions = &corev3.BackoffStrategy{BaseInterval: wrapDuration(model.DefaultBackoff), MaxInterval: wrapDuration(model.MaxBackoffFactor * model.DefaultBackoff)}
 	logConnectionsFrom(fromService(p.Service, connectedPort), p.asCaller(), proxy)
 	l := buildTCPListener(p, OutboundTCPListener(p.ID), OutboundTCPPort,
-		stateFilter(identityState(p.Identity), netnsState(p)), clusterFilter(dialedAddress), networkFilter(tcpProxyName, packAny(proxy)))
+		callerFilter(p), clusterFilter(dialedAddress), networkFilter(tcpProxyName, packAny(proxy)))
 	l.FilterChains[0].FilterChainMatch = &listenerv3.FilterChainMatch{PrefixRanges: convertPrefixes(p.VIPRanges)}
 	return describeChains(l, p, p.Service), nil
 }

@@ -122,9 +122,9 @@ func buildMirrorManager() *hcmv3.HttpConnectionManager {
 	hcm.AccessLog = append(hcm.GetAccessLog(), countLargeCopies())
 	hcm.HttpFilters = append([]*hcmv3.HttpFilter{
 		httpFilter(bufferName, packAny(&bufferv3.Buffer{MaxRequestBytes: wrapUint32(maxMirroredBody)})),
-		httpFilter("envoy.filters.http.set_filter_state", packAny(&httpfilterstatev3.Config{OnRequestHeaders: []*commonfilterstatev3.FilterStateValue{
-			buildPoolState(identityKey, "%REQ("+identityHeader+")%"), buildPoolState(netnsKey, "%REQ("+netnsHeader+")%"), buildForwardedState(),
-		}})),
+		httpFilter("envoy.filters.http.set_filter_state", packAny(&httpfilterstatev3.Config{OnRequestHeaders: append(
+			buildCallerStates("%REQ("+identityHeader+")%", "%REQ("+netnsHeader+")%"), buildForwardedState(),
+		)})),
 		buildHoldFilter(),
 	}, hcm.GetHttpFilters()...)
 	return hcm

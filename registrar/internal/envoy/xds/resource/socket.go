@@ -141,7 +141,7 @@ func buildSocketOption(description string, level, name, value int64) *corev3.Soc
 	}
 }
 
-// buildPodBinding makes a cluster dial in the network namespace that the listener has set (netnsState). Without that
+// buildPodBinding makes a cluster dial in the network namespace that the listener has set (netnsKey). Without that
 // state the connection fails, rather than leave from the node.
 func buildPodBinding(options ...*corev3.SocketOption) *corev3.BindConfig {
 	// Envoy binds before it connects. Without this option each connection would reserve a port for all

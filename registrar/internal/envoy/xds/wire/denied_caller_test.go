@@ -50,3 +50,22 @@ func TestWireDeniedCallerFailsNoOther(t *testing.T) {
 		}
 	}
 }
+
+// All connections of a pod share one pool on each worker.
+func TestWireCallerHasOnePool(t *testing.T) {
+	t.Parallel()
+	m := newMesh(t)
+	const hostname, workers = "payments." + domain, 2
+	caller, server := m.addPod("client", "client", ""), m.addPod("server", "payments", "8080")
+	server.ServeHTTP(t, ":8080", wiretest.Echo("server"))
+	m.setService(service{name: "payments", ports: "8080"})
+	m.setEndpoints(hostname, server)
+	for range 40 {
+		if got := describeCall(caller.newHTTP1Client(t), hostname); got != "server" {
+			t.Fatalf("got %q", got)
+		}
+	}
+	if got := m.envoy.Stat("cluster.payments_aether_internal.upstream_cx_active"); got == 0 || got > workers {
+		t.Errorf("%d workers have %d connections", workers, got)
+	}
+}

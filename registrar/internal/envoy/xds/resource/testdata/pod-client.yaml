@@ -18,12 +18,17 @@ Listener/out-http|c1-eth0:
         '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
         on_new_connection:
         - object_key: envoy.tls.certificate_mappers.on_demand_secret
-          factory_key: envoy.hashable_string
+          factory_key: envoy.string
           format_string: {text_format_source: {inline_string: 'spiffe://td.test/ns/default/sa/client'}}
           shared_with_upstream: ONCE
         - object_key: envoy.network.upstream_bind_override.network_namespace
-          factory_key: envoy.hashable_string
+          factory_key: envoy.string
           format_string: {text_format_source: {inline_string: /run/portolan/netns/c1-eth0}}
+          shared_with_upstream: ONCE
+        - object_key: portolan.caller
+          factory_key: envoy.hashable_string
+          format_string:
+            text_format_source: {inline_string: '/run/portolan/netns/c1-eth0 spiffe://td.test/ns/default/sa/client'}
           shared_with_upstream: ONCE
     - $ref: parts/proxies/out_http
       typed_config:
@@ -97,12 +102,17 @@ Listener/out-tcp|c1-eth0:
         '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
         on_new_connection:
         - object_key: envoy.tls.certificate_mappers.on_demand_secret
-          factory_key: envoy.hashable_string
+          factory_key: envoy.string
           format_string: {text_format_source: {inline_string: 'spiffe://td.test/ns/default/sa/client'}}
           shared_with_upstream: ONCE
         - object_key: envoy.network.upstream_bind_override.network_namespace
-          factory_key: envoy.hashable_string
+          factory_key: envoy.string
           format_string: {text_format_source: {inline_string: /run/portolan/netns/c1-eth0}}
+          shared_with_upstream: ONCE
+        - object_key: portolan.caller
+          factory_key: envoy.hashable_string
+          format_string:
+            text_format_source: {inline_string: '/run/portolan/netns/c1-eth0 spiffe://td.test/ns/default/sa/client'}
           shared_with_upstream: ONCE
     - name: envoy.filters.network.set_filter_state
       typed_config:

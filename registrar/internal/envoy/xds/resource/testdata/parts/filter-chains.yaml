@@ -28,12 +28,17 @@ out_http/http:
       '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
       on_new_connection:
       - object_key: envoy.tls.certificate_mappers.on_demand_secret
-        factory_key: envoy.hashable_string
+        factory_key: envoy.string
         format_string: {text_format_source: {inline_string: 'spiffe://td.test/ns/default/sa/payments'}}
         shared_with_upstream: ONCE
       - object_key: envoy.network.upstream_bind_override.network_namespace
-        factory_key: envoy.hashable_string
+        factory_key: envoy.string
         format_string: {text_format_source: {inline_string: /run/portolan/netns/c1-eth0}}
+        shared_with_upstream: ONCE
+      - object_key: portolan.caller
+        factory_key: envoy.hashable_string
+        format_string:
+          text_format_source: {inline_string: '/run/portolan/netns/c1-eth0 spiffe://td.test/ns/default/sa/payments'}
         shared_with_upstream: ONCE
   - {$ref: parts/proxies/out_http}
   metadata: {filter_metadata: {portolan: {local: out|c1-eth0|default/payments|}}}
@@ -67,12 +72,17 @@ out_tcp/tcp:
       '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
       on_new_connection:
       - object_key: envoy.tls.certificate_mappers.on_demand_secret
-        factory_key: envoy.hashable_string
+        factory_key: envoy.string
         format_string: {text_format_source: {inline_string: 'spiffe://td.test/ns/default/sa/payments'}}
         shared_with_upstream: ONCE
       - object_key: envoy.network.upstream_bind_override.network_namespace
-        factory_key: envoy.hashable_string
+        factory_key: envoy.string
         format_string: {text_format_source: {inline_string: /run/portolan/netns/c1-eth0}}
+        shared_with_upstream: ONCE
+      - object_key: portolan.caller
+        factory_key: envoy.hashable_string
+        format_string:
+          text_format_source: {inline_string: '/run/portolan/netns/c1-eth0 spiffe://td.test/ns/default/sa/payments'}
         shared_with_upstream: ONCE
   - name: envoy.filters.network.set_filter_state
     typed_config:

@@ -464,12 +464,16 @@ mirror:
         '@type': type.googleapis.com/envoy.extensions.filters.http.set_filter_state.v3.Config
         on_request_headers:
         - object_key: envoy.tls.certificate_mappers.on_demand_secret
-          factory_key: envoy.hashable_string
+          factory_key: envoy.string
           format_string: {text_format_source: {inline_string: '%REQ(x-portolan-identity)%'}}
           shared_with_upstream: ONCE
         - object_key: envoy.network.upstream_bind_override.network_namespace
-          factory_key: envoy.hashable_string
+          factory_key: envoy.string
           format_string: {text_format_source: {inline_string: '%REQ(x-portolan-netns)%'}}
+          shared_with_upstream: ONCE
+        - object_key: portolan.caller
+          factory_key: envoy.hashable_string
+          format_string: {text_format_source: {inline_string: '%REQ(x-portolan-netns)% %REQ(x-portolan-identity)%'}}
           shared_with_upstream: ONCE
         - object_key: portolan.forwarded_for
           factory_key: envoy.string
