@@ -75,7 +75,7 @@ func TestRebootWaitsForTheMesh(t *testing.T) {
 		})
 	}
 	node := fmt.Sprintf("node%d", rebooted)
-	const servers = `for n in /run/netns/*; do [ -z "$(nsenter --net="$n" ss -Htln sport 8080)" ] || nsenter --net="$n" ip -o link show eth0; done`
+	const servers = `for n in /run/netns/*; do ! nsenter --net="$n" ss -Htlnp | grep -q podserver || nsenter --net="$n" ip -o link show eth0; done`
 	if out := r.inNode(t, node, "sh", "-c", servers); strings.Count(out, "eth0") != 1 || !strings.Contains(out, "mtu 1400") {
 		t.Errorf("the interfaces of the servers that run without a registrar are %q, want only the registry's, with the new MTU", out)
 	}

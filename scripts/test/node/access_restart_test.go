@@ -296,8 +296,7 @@ func (s *siege) replaceDataPlane(t *testing.T) {
 	s.awaitEnforced(t)
 }
 
-// rebootNode checks that the pods with a rule wait for a registrar that starts late, and that other labeled pods start
-// without it.
+// rebootNode checks that the pods with a rule, and other labeled pods, wait for a registrar that starts late.
 func (s *siege) rebootNode(t *testing.T) {
 	t.Helper()
 	n := s.node
@@ -306,8 +305,7 @@ func (s *siege) rebootNode(t *testing.T) {
 		server.stop()
 	}
 	must(t, n.Reboot(t.Context(), s.outsider))
-	s.b = addPod(t, n, s.b.Spec)
-	s.stopCaller = keepCalling(t, s.listDenied())
+	wantRefused(t, n, s.b.Spec, 11)
 	for _, server := range s.servers {
 		wantRefused(t, n, server.Spec, 11)
 	}
@@ -316,6 +314,8 @@ func (s *siege) rebootNode(t *testing.T) {
 	must(t, n.StartDNS(t.Context()))
 	must(t, n.StartEnvoy(t.Context()))
 	must(t, n.WaitReady(t.Context()))
+	s.b = addPod(t, n, s.b.Spec)
+	s.stopCaller = keepCalling(t, s.listDenied())
 	for _, server := range s.servers {
 		server.start(t, n, server.Spec)
 		server.service.SetEndpoints(t, server.Pod)
