@@ -3,7 +3,7 @@
 # usage: faults.sh [late|mesh|soak|module]...   (default: all)
 #   late: CI fails a run that has failed calls, even if it missed its rate on a busy machine.
 #   mesh: rollout and soak-node report unexpected calls if the mesh has a known bug.
-#   soak: soak reports a wrong route, an unenforced rule, a false verdict and a leak.
+#   soak: soak reports a wrong route, an unenforced rule, plaintext, a false verdict and a leak.
 #   module: the differential test of streams fails for each of five bugs in Envoy's module.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
@@ -73,9 +73,10 @@ check_mesh() {
 
 check_soak() {
   # Routes do not apply to a pod IP, so only an unenforced rule matches the second pattern.
-  want_detection 'soak SEED=1 MINUTES=1 KEEP_GOING=1 BREAK=route,admit,verdict,leak' \
+  want_detection 'soak SEED=1 MINUTES=1 KEEP_GOING=1 BREAK=route,admit,verdict,leak,start' \
     'unexpected call: .* served at api-.*permitted: served canary-' \
     'unexpected call: .*guest-1 to pod IP .*: (served|aborted|limited).*permitted: closed, denied' \
+    'plaintext between labeled pods: .*jobs/open-[0-9]+-2 to bystander/.*' \
     'calls failed, but explain exits with 0' \
     'leak: Registrar: goroutines grew .*'
 }

@@ -2,9 +2,7 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"os"
 	"strings"
 	"time"
 
@@ -78,8 +76,8 @@ type churner struct {
 	history *model.History
 	report  *report
 	record  func(model.Call)
-	// started is the number of Jobs so far.
-	started int
+	// started is the number of Jobs so far, and rounds the number of calls of prepareNewcomers.
+	started, rounds int
 }
 
 // runJobs starts Jobs until done is closed, and waits until they are deleted. The clients are those of each namespace.
@@ -166,17 +164,8 @@ func (c *churner) uploadAndFinish(ctx context.Context, own, receiver client.Clie
 
 // finishPod makes a pod's server exit successfully, as a Job's process does when its work is done.
 func (c *churner) finishPod(ctx context.Context, pod *corev1.Pod) error {
-	path, err := c.cluster.findProcess(pod)
-	if err != nil {
+	if err := c.cluster.signalContainers(pod, unix.SIGTERM); err != nil {
 		return err
-	}
-	// The directory identifies the process, whose ID is valid only in its node.
-	process, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	if err := errors.Join(unix.PidfdSendSignal(int(process.Fd()), unix.SIGTERM, nil, 0), process.Close()); err != nil {
-		return fmt.Errorf("stop the server of %s: %w", pod.Name, err)
 	}
 	return await(ctx, func() error {
 		if len(c.history.ListReadyPods(pod.Labels["app"], time.Now())) > 0 {

@@ -6,10 +6,12 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
+	"golang.org/x/sys/unix"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/meta"
@@ -141,26 +143,57 @@ func isReady(pod *corev1.Pod) bool {
 	return false
 }
 
-// findProcess returns the directory in /proc of a running pod's first container.
-func (c cluster) findProcess(pod *corev1.Pod) (string, error) {
+// listContainers returns a running pod's containers, including its sidecars.
+func listContainers(pod *corev1.Pod) []corev1.ContainerStatus {
+	containers := slices.Clone(pod.Status.ContainerStatuses)
+	for i, status := range pod.Status.InitContainerStatuses {
+		if pod.Spec.InitContainers[i].RestartPolicy != nil {
+			containers = append(containers, status)
+		}
+	}
+	return containers
+}
+
+// findProcess returns the directory in /proc of one of listContainers.
+func (c cluster) findProcess(pod *corev1.Pod, container int) (string, error) {
 	node, err := strconv.Atoi(strings.TrimPrefix(pod.Spec.NodeName, "node"))
-	if err != nil || len(pod.Status.ContainerStatuses) == 0 {
+	if err != nil || len(listContainers(pod)) <= container {
 		return "", errors.Join(fmt.Errorf("the pod %s has no container", pod.Name), err)
 	}
 	root, err := c.lab.File(node, "")
 	if err != nil {
 		return "", err
 	}
-	id := strings.TrimPrefix(pod.Status.ContainerStatuses[0].ContainerID, "containerd://")
+	id := strings.TrimPrefix(listContainers(pod)[container].ContainerID, "containerd://")
 	pid, err := os.ReadFile(filepath.Join(root, "run/containerd/io.containerd.runtime.v2.task/k8s.io", id, "init.pid"))
 	return filepath.Join(root, "proc", string(pid)), err
 }
 
+// signalContainers sends a signal to the first process of each of a running pod's containers.
+func (c cluster) signalContainers(pod *corev1.Pod, signal unix.Signal) error {
+	for i := range listContainers(pod) {
+		path, err := c.findProcess(pod, i)
+		if err != nil {
+			return err
+		}
+		// The directory identifies the process, whose ID is valid only in its node.
+		process, err := os.Open(path)
+		if err != nil {
+			return err
+		}
+		if err := errors.Join(unix.PidfdSendSignal(int(process.Fd()), signal, nil, 0), process.Close()); err != nil {
+			return fmt.Errorf("signal a container of %s: %w", pod.Name, err)
+		}
+	}
+	return nil
+}
+
+func describeCaller(pod *corev1.Pod) model.Caller {
+	return model.Caller{Namespace: pod.Namespace, Pod: pod.Name, Account: pod.Spec.ServiceAccountName, Node: pod.Spec.NodeName}
+}
+
 // newClient returns a client that makes its calls from a running pod.
 func (c cluster) newClient(pod *corev1.Pod) (client.Client, error) {
-	process, err := c.findProcess(pod)
-	return client.Client{
-		Caller: model.Caller{Namespace: pod.Namespace, Pod: pod.Name, Account: pod.Spec.ServiceAccountName},
-		Netns:  filepath.Join(process, "ns/net"), IP: pod.Status.PodIP, Nameserver: nameserver,
-	}, err
+	process, err := c.findProcess(pod, 0)
+	return client.Client{Caller: describeCaller(pod), Netns: filepath.Join(process, "ns/net"), IP: pod.Status.PodIP, Nameserver: nameserver}, err
 }

@@ -3,12 +3,14 @@
 //
 // Pods in the namespace front call two Services in shop, and other pods call a mesh hostname. In each round, the test changes
 // their routes, access rules, limits, faults, load balancing, affinity, NetworkPolicies, labels, replicas and ports (package plan).
-// Meanwhile, it runs Jobs whose namespaces, Services and ServiceAccounts never come back. Most rounds also disrupt one component.
+// Meanwhile, it runs Jobs whose namespaces, Services and ServiceAccounts never come back. Most rounds also disrupt one component,
+// by a restart or with SIGKILL, and create pods while it is down.
 // The pods in the namespace bystander call a Service that never changes.
 //
-// The test judges five things:
+// The test judges six things:
 //
 //   - Each call must have a result that the manual permits (package model).
+//   - No connection between labeled pods may be plaintext. A packet socket in each node sees them all.
 //   - The servers count the POSTs, some of whose clients close without reading. None may be lost or repeated.
 //   - Raw TCP sessions, and the upload with which each Job exits, carry up to 20 MB. No reader may get wrong bytes, or EOF
 //     before the last byte.

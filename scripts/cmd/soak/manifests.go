@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/portolan-mesh/portolan/scripts/cmd/soak/internal/client"
 	"github.com/portolan-mesh/portolan/scripts/cmd/soak/internal/model"
 )
 
@@ -214,6 +215,21 @@ spec:
       serviceAccountName: %[2]s
       nodeName: node%[3]d
       restartPolicy: Never`+serverContainers+separator, namespace, name, node, annotations)
+}
+
+// renderNewcomer returns a server whose init container calls the Service that never changes. The pod's name ends with its node's number.
+func renderNewcomer(app string, node int, annotations entries) string {
+	return fmt.Sprintf(`
+apiVersion: v1
+kind: Pod
+metadata: {name: %[2]s-%[3]d, namespace: %[1]s, labels: {app: %[2]s, role: server}, annotations: %[4]s}
+spec:
+      serviceAccountName: %[2]s
+      nodeName: node%[3]d
+      initContainers:
+      - {name: first-call, image: "portolan/podserver:lab", command: [/usr/local/bin/podserver, call, --duration=300ms, "tcp://%[5]s?rate=10"]}`+
+		serverContainers+separator, jobNamespace, app, node, annotations,
+		client.FormatAddress(model.Request{Target: listTargets(bystanderNamespace)[0], Port: model.TCPPort}))
 }
 
 // renderCallers returns a caller on each node.

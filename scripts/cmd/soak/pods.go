@@ -17,7 +17,9 @@ import (
 type podRecorder struct {
 	history *model.History
 	report  *report
-	// onScheduled is called once for each pod, when it has a node.
+	// onChanged is called for each change of a server or a caller.
+	onChanged func(*corev1.Pod)
+	// onScheduled is called once for each server, when it has a node.
 	onScheduled func(*corev1.Pod)
 }
 
@@ -25,7 +27,7 @@ type podRecorder struct {
 func (p podRecorder) watchPods(ctx context.Context, c cluster) error {
 	_, informer := cache.NewInformerWithOptions(cache.InformerOptions{
 		ListerWatcher: cache.NewFilteredListWatchFromClient(c.client.CoreV1().RESTClient(), "pods", metav1.NamespaceAll, func(o *metav1.ListOptions) {
-			o.LabelSelector, o.FieldSelector = "role=server", fields.Everything().String()
+			o.LabelSelector, o.FieldSelector = "role in (server,caller)", fields.Everything().String()
 		}),
 		ObjectType: &corev1.Pod{},
 		Handler: cache.ResourceEventHandlerFuncs{
@@ -47,6 +49,9 @@ func (p podRecorder) watchPods(ctx context.Context, c cluster) error {
 }
 
 func (p podRecorder) recordPod(pod *corev1.Pod, isGone bool) {
+	if p.onChanged(pod); pod.Labels["role"] == "caller" {
+		return
+	}
 	now := time.Now()
 	p.history.UpdatePod(pod.Labels["app"], pod.Name, func(record *model.Pod) {
 		note := func(event string, at *time.Time, hasHappened bool) {

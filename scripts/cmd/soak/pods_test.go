@@ -13,7 +13,7 @@ import (
 // A pod that is deleted while it starts can still become Ready. Its EndpointSlice then lists it as serving, so it may get calls.
 func TestRecordPodThatBecomesReadyWhileTerminating(t *testing.T) {
 	t.Parallel()
-	recorder := podRecorder{history: &model.History{}, report: newReport(io.Discard, io.Discard)}
+	recorder := podRecorder{history: &model.History{}, report: newReport(io.Discard, io.Discard), onChanged: func(*corev1.Pod) {}}
 	pod := &corev1.Pod{Name: "api-1", Labels: map[string]string{"app": model.API}, DeletionTimestamp: new(metav1.Now())}
 	for _, status := range []corev1.ConditionStatus{corev1.ConditionFalse, corev1.ConditionTrue} {
 		pod.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: status}}

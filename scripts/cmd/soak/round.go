@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"time"
@@ -72,6 +73,9 @@ func (s *soak) runRound(ctx context.Context, title string, round plan.Round) err
 	if err := s.settle(ctx, round.Changes); err != nil {
 		return err
 	}
+	if err := s.judgePlaintext(); err != nil {
+		return err
+	}
 	s.inspector.judgeExplain(ctx, s.clients)
 	s.inspector.judgeCheck(ctx)
 	if len(round.Repairs) == 0 {
@@ -84,23 +88,36 @@ func (s *soak) runRound(ctx context.Context, title string, round plan.Round) err
 	return ctx.Err()
 }
 
-// disruptAndChange runs a round's disruption, changes and Jobs concurrently. While a registrar or the API server is down, no pod
-// starts or stops, because docs/reference/restarts.md would excuse almost any failure then.
+// judgePlaintext judges what the wiretap has seen in a round.
+func (s *soak) judgePlaintext() error {
+	permitted, err := s.wiretap.judgeOpenings(s.history, s.report)
+	s.report.tracef("%d plaintext connections had an end without the label", permitted)
+	if err == nil && permitted == 0 {
+		return errors.New("the capture has missed the plaintext calls to the pods that started during the disruption")
+	}
+	return err
+}
+
+// disruptAndChange runs a round's disruption, changes, newcomers and Jobs concurrently. During an outage, only the newcomers start,
+// and no pod stops, because docs/reference/restarts.md would excuse almost any failure then.
 func (s *soak) disruptAndChange(ctx context.Context, round plan.Round) error {
 	group, ctx := errgroup.WithContext(ctx)
+	starting, err := s.churner.prepareNewcomers(ctx)
+	if err != nil {
+		return err
+	}
 	finish, err := s.disruptor.beginDisruption(ctx, round.Disruption)
 	if err != nil {
 		return err
 	}
-	podsMayChange, changed := make(chan struct{}), make(chan struct{})
-	isOutage := round.Disruption == plan.RestartRegistrar || round.Disruption == plan.StopAPIServer
-	if !isOutage {
+	isOver, podsMayChange, changed := make(chan struct{}), make(chan struct{}), make(chan struct{})
+	if round.Disruption.IsOutage() {
+		podsMayChange = isOver
+	} else {
 		close(podsMayChange)
 	}
 	group.Go(func() error {
-		if isOutage {
-			defer close(podsMayChange)
-		}
+		defer close(isOver)
 		defer s.report.tracef("the disruption is over")
 		return finish()
 	})
@@ -118,6 +135,7 @@ func (s *soak) disruptAndChange(ctx context.Context, round plan.Round) error {
 		return nil
 	})
 	clients := maps.Clone(s.clients)
+	group.Go(func() error { return starting.run(ctx, clients, isOver) })
 	group.Go(func() error {
 		<-podsMayChange
 		return s.churner.runJobs(ctx, clients, changed)

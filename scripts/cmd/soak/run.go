@@ -33,6 +33,7 @@ type soak struct {
 	disruptor disruptor
 	inspector inspector
 	orders    orderBook
+	wiretap   *wiretap
 
 	// clients and stopCalls belong to the namespaces whose callers are running.
 	clients   map[string][]client.Client
@@ -93,6 +94,10 @@ func newSoak(l lab.Lab, s settings, r *report) (*soak, error) {
 	run.churner = &churner{cluster: c, history: run.history, report: r, record: run.recordCall}
 	run.disruptor = disruptor{c, run.history, p}
 	run.inspector = inspector{p, run.history, r, run.recordCall, rand.New(rand.NewPCG(s.seed, 1))} //nolint:gosec // no secret
+	run.history.BeginChange(model.Key{Kind: model.Label, Subject: hostnameNamespace}, model.Removed, time.Time{})(time.Time{})
+	if run.wiretap, err = newWiretap(l); err != nil {
+		return nil, err
+	}
 	run.meter, err = resources.NewMeter(l, steadyNode, c.objects)
 	return run, err
 }
@@ -145,6 +150,9 @@ func (s *soak) runPhases(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if _, err := s.wiretap.judgeOpenings(s.history, s.report); err != nil {
+		return err
+	}
 	for _, grown := range final.ListGrown(baseline) {
 		s.report.failf("leak: %s", grown)
 	}
@@ -154,7 +162,7 @@ func (s *soak) runPhases(ctx context.Context) error {
 func (s *soak) hasFailed() bool { return s.report.countFailures() > 0 && !s.settings.keepGoing }
 
 func (s *soak) startApplications(ctx context.Context) error {
-	recorder := podRecorder{s.history, s.report, func(pod *corev1.Pod) {
+	recorder := podRecorder{s.history, s.report, s.wiretap.recordOwner, func(pod *corev1.Pod) {
 		if pod.Namespace != model.Shop {
 			return
 		}

@@ -92,7 +92,7 @@ func classifyError(err error, hasResponded bool) model.Result {
 	case errors.Is(err, errTruncated):
 		return model.Truncated
 	case errors.As(err, &lookup):
-		return model.Other
+		return model.Unresolved
 	case errors.As(err, &network) && network.Timeout(), errors.Is(err, syscall.EHOSTUNREACH):
 		if hasResponded {
 			return model.Other // a stream must not hang

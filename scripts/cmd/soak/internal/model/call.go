@@ -10,7 +10,7 @@ import (
 const TimeLayout = "15:04:05.000"
 
 // Caller is a pod that makes calls.
-type Caller struct{ Namespace, Pod, Account string }
+type Caller struct{ Namespace, Pod, Account, Node string }
 
 // Via is the kind of address that a caller dials.
 type Via string
@@ -60,6 +60,8 @@ const (
 	// Broken means that a stream or session ended early, after a pod had responded.
 	Broken   Result = "broken"
 	TimedOut Result = "timed out"
+	// Unresolved means that DNS has not returned an address.
+	Unresolved Result = "not resolved"
 	// Truncated and Other are never permitted. A session that ends early must get a reset instead of EOF.
 	Truncated Result = "truncated"
 	Other     Result = "other failure"

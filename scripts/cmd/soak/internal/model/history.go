@@ -57,6 +57,8 @@ type History struct {
 	versions map[Key][]*version // guarded by mu
 	pods     map[string][]Pod   // by service; guarded by mu
 	outages  []*period          // guarded by mu
+	// crashes are the outages of each node's Envoy.
+	crashes map[string][]*period // guarded by mu
 	// unlimited is when a request of Guest may last have passed each service's rate limit.
 	unlimited map[string]time.Time // guarded by mu
 }
@@ -73,14 +75,56 @@ func (h *History) BeginChange(key Key, value Value, now time.Time) (finish func(
 	return h.newFinisher(&v.period)
 }
 
-// BeginOutage records that a registrar or the API server goes down, so that changes apply only after the result is called.
-// The caller must keep pods from starting and stopping meanwhile.
+// BeginOutage records that a registrar, the signer or the API server goes down, so that changes apply only after the result is called.
+// The caller must keep pods from stopping meanwhile.
 func (h *History) BeginOutage(now time.Time) (finish func(time.Time)) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	outage := &period{now, now.Add(unfinished)}
 	h.outages = append(h.outages, outage)
 	return h.newFinisher(outage)
+}
+
+// BeginCrash is like BeginOutage for a node's Envoy and mesh DNS. The calls from and to that node's pods may fail meanwhile.
+func (h *History) BeginCrash(node string, now time.Time) (finish func(time.Time)) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.crashes == nil {
+		h.crashes = map[string][]*period{}
+	}
+	crash := &period{now, now.Add(unfinished)}
+	h.outages, h.crashes[node] = append(h.outages, crash), append(h.crashes[node], crash)
+	return h.newFinisher(crash)
+}
+
+// hasCrashed reports whether a node's Envoy was down at some time between from and to.
+func (h *History) hasCrashed(node string, from, to time.Time) bool {
+	return slices.ContainsFunc(h.crashes[node], func(p *period) bool { return p.overlaps(from, to) })
+}
+
+// findKnownTime returns the time before which every node knows the changes of pods at a later time.
+func (h *History) findKnownTime(at time.Time) time.Time {
+	known := at.Add(-PodWindow)
+	for _, outage := range slices.Backward(h.outages) {
+		if outage.overlaps(known, at) {
+			known = outage.begin.Add(-PodWindow)
+		}
+	}
+	return known
+}
+
+// hasJoined reports whether a pod must have been in the mesh at a time. Removing the label does not undo that.
+func (h *History) hasJoined(namespace string, p Pod, at time.Time) bool {
+	isLabeled := func(from, to time.Time) bool {
+		return !slices.Contains(h.listValues(Label, namespace, from, to), Removed)
+	}
+	if isLabeled(p.Created, p.Ready) {
+		return true
+	}
+	return slices.ContainsFunc(h.versions[Key{Label, namespace}], func(v *version) bool {
+		due := slices.MaxFunc([]time.Time{h.findDeadline(Label, v).Add(time.Millisecond), p.Ready.Add(labelWindow)}, time.Time.Compare)
+		return due.Before(at) && isLabeled(due, due) && (p.Stopped.IsZero() || p.Stopped.After(due))
+	})
 }
 
 func (h *History) newFinisher(p *period) func(time.Time) {

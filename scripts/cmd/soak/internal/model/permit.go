@@ -39,6 +39,9 @@ func (h *History) JudgeCall(c Call) string {
 	if slices.ContainsFunc(j.listRoutes(), func(route Value) bool { return listRouteBackends(route, c) == nil }) {
 		j.permit("", NoRoute)
 	}
+	if j.mayUseMesh && h.hasCrashed(c.Caller.Node, c.Begin, c.Opened) {
+		j.permit("", Refused, Closed, Unreachable, Unresolved)
+	}
 	mayRetry := j.permitted[outcome{result: Unreachable}] // a failed attempt takes time, and can count against a limit
 	hasAdmitted := func(backend string) bool { return h.unlimited[backend].After(c.Begin.Add(-limitWindow)) }
 	switch {
@@ -54,6 +57,16 @@ func (h *History) JudgeCall(c Call) string {
 		return j.judgeIdentity()
 	}
 	return ""
+}
+
+// PermitsPlaintext reports whether a pod of a namespace may open a plaintext connection to the target's DialedPod at a time.
+func (h *History) PermitsPlaintext(from string, to Target, at time.Time) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	j := &judge{history: h, call: Call{Target: to, Dialed: at, Opened: at}}
+	isOutside := func(p Pod) bool { return p.Name == to.DialedPod && (j.isJoining(p) || j.isLeftOutside(p)) }
+	labels := slices.Concat(h.listValues(Label, from, at, at), h.listValues(Label, to.Namespace, at, at))
+	return slices.Contains(labels, Removed) || slices.ContainsFunc(h.pods[to.Service], isOutside)
 }
 
 // newJudge decides the call's path. That path is fixed when the connection opens, because changing a label closes no connection.
@@ -74,12 +87,15 @@ func newJudge(h *History, c Call) *judge {
 // mayCallOutsidePod reports whether a call to a service may go to a pod that has missed the return of the label. A terminating pod
 // never joins, but gets calls only if no other pod is Ready.
 func (j *judge) mayCallOutsidePod(service string) bool {
-	c, pods := j.call, j.history.pods[service]
-	isLeftOutside := func(p Pod) bool {
-		isTerminating := !p.Stopped.IsZero() && p.Stopped.Before(c.Opened) && (p.Gone.IsZero() || p.Gone.Add(PodWindow).After(c.Dialed))
-		return isTerminating && slices.Contains(j.history.listValues(Label, c.Namespace, p.Stopped, c.Opened), Removed)
-	}
-	return slices.ContainsFunc(pods, j.isJoining) || lacksReadyPod(pods, c) && slices.ContainsFunc(pods, isLeftOutside)
+	pods := j.history.pods[service]
+	return slices.ContainsFunc(pods, j.isJoining) || j.lacksReadyPod(pods) && slices.ContainsFunc(pods, j.isLeftOutside)
+}
+
+// isLeftOutside reports whether a pod is terminating, and has been without the label since then.
+func (j *judge) isLeftOutside(p Pod) bool {
+	c := j.call
+	isTerminating := !p.Stopped.IsZero() && p.Stopped.Before(c.Opened) && (p.Gone.IsZero() || p.Gone.Add(PodWindow).After(c.Dialed))
+	return isTerminating && slices.Contains(j.history.listValues(Label, c.Namespace, p.Stopped, c.Opened), Removed)
 }
 
 // isJoining reports whether a pod was created without the label, and had just begun to run when the call was dialed.
@@ -130,7 +146,7 @@ func (j *judge) permitBackend(service string) {
 			pods = append(pods, p)
 		}
 	}
-	if lacksReadyPod(pods, c) {
+	if j.lacksReadyPod(pods) {
 		j.permit("", NoPod, Unreachable, Refused, Closed)
 		if j.mayBypass || c.Via == ViaPodIP {
 			j.permit("", TimedOut) // nobody responds at the address of a deleted pod
@@ -144,8 +160,9 @@ func (j *judge) permitBackend(service string) {
 }
 
 // lacksReadyPod reports whether there was a moment without a Ready pod that the caller may have seen. A rollout has no such moment.
-func lacksReadyPod(pods []Pod, c Call) bool {
-	from, to := c.Begin.Add(-PodWindow), c.Opened.Add(ObservationDelay)
+func (j *judge) lacksReadyPod(pods []Pod) bool {
+	c := j.call
+	from, to := j.history.findKnownTime(c.Begin), c.Opened.Add(ObservationDelay)
 	if c.Via == ViaPodIP {
 		from = c.Begin // the caller has chosen a Ready pod
 	}
@@ -168,7 +185,7 @@ func (j *judge) maySelect(p Pod, pods []Pod) bool {
 		return false
 	}
 	mayLookReady := p.Stopped.IsZero() || !p.Ready.After(p.Stopped) && p.Stopped.Add(PodWindow).After(c.Begin)
-	return mayLookReady || j.mayBypass || lacksReadyPod(pods, c)
+	return mayLookReady || j.mayBypass || j.lacksReadyPod(pods)
 }
 
 // passPolicy permits the failures that a NetworkPolicy may cause, and reports whether the call may get past it.
@@ -201,8 +218,11 @@ func (j *judge) permitPod(p Pod) {
 	if j.mayUseMesh && c.Via == ViaPodIP && c.Caller.Account != Web && slices.Contains(rules[1:], AdminForWeb) {
 		j.permit("", Closed)
 	}
-	if slices.Contains(j.listValues(Label, c.Namespace), Removed) || j.isJoining(p) {
-		rules = append(rules, Default) // the pod may not have joined yet
+	if !j.history.hasJoined(c.Namespace, p, c.Begin) {
+		rules = append(rules, Default)
+	}
+	if j.mayUseMesh && j.history.hasCrashed(p.Node, c.Begin, c.Opened) {
+		j.permit("", Refused, Closed, Unreachable)
 	}
 	for _, rule := range rules {
 		if j.mayBypass {
@@ -247,8 +267,8 @@ func (j *judge) permitAdmitted(p Pod) {
 	}
 }
 
-// permitResponse permits a response from a pod. A stream or session may break when its pod terminates, and must break when a
-// rule revokes its caller.
+// permitResponse permits a response from a pod. A stream or session may break when its pod terminates or an Envoy crashes, and
+// must break when a rule revokes its caller.
 func (j *judge) permitResponse(p Pod, hasIdentity bool) {
 	c := j.call
 	isAdmitted := func(rule Value) bool { return isAdmittedByRule(rule, c, hasIdentity) }
@@ -256,7 +276,8 @@ func (j *judge) permitResponse(p Pod, hasIdentity bool) {
 		j.permit(p.Name, Served)
 	}
 	isRevoked := slices.ContainsFunc(j.history.listValues(Rule, p.Service, c.Begin, c.End), func(rule Value) bool { return !isAdmitted(rule) })
-	if isRevoked || !p.Stopped.IsZero() && p.Stopped.Before(c.End) {
+	hasCrashed := hasIdentity && (j.history.hasCrashed(p.Node, c.Begin, c.End) || j.history.hasCrashed(c.Caller.Node, c.Begin, c.End))
+	if isRevoked || hasCrashed || !p.Stopped.IsZero() && p.Stopped.Before(c.End) {
 		j.permit(p.Name, Broken)
 	}
 }

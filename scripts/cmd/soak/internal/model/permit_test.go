@@ -22,7 +22,7 @@ func newScene() scene {
 }
 
 func (s scene) startPod(service, name string, seconds float64) {
-	s.UpdatePod(service, name, func(p *Pod) { p.Created, p.Ready = at(seconds-1), at(seconds) })
+	s.UpdatePod(service, name, func(p *Pod) { p.Node, p.Created, p.Ready = "node2", at(seconds-1), at(seconds) })
 }
 
 func (s scene) stopPod(service, name string, seconds float64) {
@@ -37,7 +37,7 @@ func (s scene) set(kind Kind, subject string, value Value, seconds float64) {
 func newCall() Call {
 	return Call{
 		Namespace: Shop, Service: API, Via: ViaService, Port: HTTPPort, Path: "/",
-		Caller: Caller{Namespace: Front, Account: Guest},
+		Caller: Caller{Namespace: Front, Account: Guest, Node: "node1"},
 		Dialed: at(100), Begin: at(100), Opened: at(100.01), End: at(100.01),
 		Result: Served, Pod: "api-1", PodPort: HTTPPort, Identity: "URI=spiffe://aether.internal/ns/front/sa/guest",
 	}
@@ -83,6 +83,15 @@ func TestJudgeCall(t *testing.T) {
 	}
 	connect := func(from, to float64) func(*Call) {
 		return func(c *Call) { c.Dialed, c.Connected = at(from), at(to) }
+	}
+	crash := func(node string, from, to float64) func(scene) {
+		return func(s scene) { s.BeginCrash(node, at(from))(at(to)) }
+	}
+	startInOutage := func(end float64) func(scene) {
+		return func(s scene) {
+			s.BeginOutage(at(80))(at(end))
+			s.startPod(API, "api-1", 85)
+		}
 	}
 	const permitted, unexpected = "", "permitted: "
 	for _, test := range []struct {
@@ -145,6 +154,34 @@ func TestJudgeCall(t *testing.T) {
 		{"pod that began to terminate without the label", stopAroundLabel(85), func(c *Call) { c.Identity = "" }, permitted},
 		{"pod that began to terminate with the label", stopAroundLabel(96), func(c *Call) { c.Identity = "" }, "plaintext"},
 
+		{"rule on a pod that has never had the label", func(s scene) {
+			s.set(Label, Shop, Removed, -200)
+			s.set(Label, Shop, Default, 96)
+			s.set(Rule, API, OnlyWeb, 97)
+		}, nil, permitted},
+		{"rule on a pod that has left the mesh", func(s scene) {
+			s.set(Label, Shop, Removed, 80)
+			s.set(Label, Shop, Default, 96)
+			s.set(Rule, API, OnlyWeb, 97)
+		}, nil, unexpected},
+		{"rule on a pod that has joined later", func(s scene) {
+			s.set(Label, Shop, Removed, -200)
+			s.set(Label, Shop, Default, 0)
+			s.set(Label, Shop, Removed, 80)
+			s.set(Label, Shop, Default, 96)
+			s.set(Rule, API, OnlyWeb, 97)
+		}, nil, unexpected},
+
+		{"crash of the caller's Envoy", crash("node1", 90, 101), fail(Refused), permitted},
+		{"crash of the server's Envoy", crash("node2", 90, 101), fail(Unreachable), permitted},
+		{"crash of another Envoy", crash("node3", 90, 101), fail(Unreachable), unexpected},
+		{"failure after a crash", crash("node1", 90, 99), fail(Refused), unexpected},
+		{"plaintext in a crash", crash("node1", 90, 101), func(c *Call) { c.Identity = "" }, "plaintext"},
+		{"session in a crash", crash("node2", 110, 120), holdSession(Broken), permitted},
+		{"EOF in a crash", crash("node2", 110, 120), holdSession(Truncated), unexpected},
+		{"pod that started in an outage", startInOutage(99), fail(NoPod), permitted},
+		{"pod that started in an earlier outage", startInOutage(95), fail(NoPod), unexpected},
+
 		{"failure in a rollout", rollAt(99), fail(NoPod), unexpected},
 		{"terminating pod", rollAt(97), nil, permitted},
 		{"replaced pod", rollAt(95), nil, unexpected},
@@ -192,6 +229,39 @@ func TestJudgeOrder(t *testing.T) {
 		fail(tt.result)(&c)
 		if got := newScene().JudgeOrder(c, tt.arrivals); got != tt.want {
 			t.Errorf("%s, %d arrivals: got %q, want %q", tt.result, tt.arrivals, got, tt.want)
+		}
+	}
+}
+
+// Plaintext needs an end that may be without the label. No outage excuses it.
+func TestPermitsPlaintext(t *testing.T) {
+	t.Parallel()
+	s := newScene()
+	s.set(Label, Front, Removed, 10)
+	s.set(Label, Front, Default, 20)
+	s.set(Label, Shop, Removed, 40)
+	s.startPod(API, "api-2", 53)
+	s.UpdatePod(API, "api-2", func(p *Pod) { p.Created = at(45) })
+	s.set(Label, Shop, Default, 50)
+	s.BeginCrash("node2", at(70))(at(80))
+	s.startPod(API, "api-3", 75)
+	for _, test := range []struct {
+		pod     string
+		seconds float64
+		want    bool
+	}{
+		{"api-1", 5, false},
+		{"api-1", 15, true},
+		{"api-1", 24, true},
+		{"api-1", 26, false},
+		{"api-1", 45, true},
+		{"api-1", 56, false},
+		{"api-2", 56, true},
+		{"api-2", 59, false},
+		{"api-3", 76, false},
+	} {
+		if got := s.PermitsPlaintext(Front, Target{Namespace: Shop, Service: API, DialedPod: test.pod}, at(test.seconds)); got != test.want {
+			t.Errorf("plaintext to %s at second %v is permitted: %t", test.pod, test.seconds, got)
 		}
 	}
 }

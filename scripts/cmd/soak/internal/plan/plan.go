@@ -39,9 +39,15 @@ const (
 	None             Disruption = ""
 	RestartRegistrar Disruption = "restart the registrar"
 	ReplaceDataPlane Disruption = "replace the data plane"
+	KillRegistrar    Disruption = "kill the registrar"
+	KillDataPlane    Disruption = "kill Envoy and mesh DNS"
+	StopSigner       Disruption = "kill the signer and the controller"
 	StopAPIServer    Disruption = "stop the API server"
 	RotateCA         Disruption = "rotate the CA"
 )
+
+// IsOutage reports whether the disruption keeps pods from starting, or changes from reaching a node.
+func (d Disruption) IsOutage() bool { return d != None && d != ReplaceDataPlane && d != RotateCA }
 
 // Round is a series of changes, after which the state settles and the tools are judged.
 type Round struct {
@@ -56,6 +62,7 @@ type Round struct {
 type Planner struct {
 	random    *rand.Rand
 	state     model.State
+	seed      uint64
 	rounds    int
 	revisions int
 	// pending holds the changes that have been planned since the last call of takeChanges.
@@ -64,7 +71,7 @@ type Planner struct {
 
 // NewPlanner returns a planner for a cluster in which every setting has its default.
 func NewPlanner(seed uint64) *Planner {
-	return &Planner{random: rand.New(rand.NewPCG(seed, 0)), state: model.State{}} //nolint:gosec // no secret
+	return &Planner{random: rand.New(rand.NewPCG(seed, 0)), state: model.State{}, seed: seed} //nolint:gosec // no secret
 }
 
 // choice is a setting with the values that differ from its default.
@@ -121,15 +128,14 @@ func (p *Planner) PlanUnlabeledRollout() []Change {
 	return p.takeChanges()
 }
 
-// PlanRound returns the next round. The first four rounds have each disruption once, and every second round has repairs.
+// PlanRound returns the next round. The first rounds have each disruption once, and the seed selects the first of them. Every second
+// round has repairs.
 func (p *Planner) PlanRound() Round {
-	disruptions := []Disruption{
-		RestartRegistrar, ReplaceDataPlane, StopAPIServer, RotateCA,
-		RestartRegistrar, ReplaceDataPlane, RestartRegistrar, RotateCA, None, None, None, None,
-	}
-	round := Round{Disruption: disruptions[p.random.IntN(len(disruptions))]}
-	if p.rounds < 4 {
-		round.Disruption = disruptions[p.rounds]
+	each := []Disruption{RotateCA, KillRegistrar, KillDataPlane, StopSigner, StopAPIServer, ReplaceDataPlane, RestartRegistrar}
+	weighted := append([]Disruption{RestartRegistrar, ReplaceDataPlane, None, None, None}, each...)
+	round := Round{Disruption: weighted[p.random.IntN(len(weighted))]}
+	if p.rounds < len(each) {
+		round.Disruption = each[(int(p.seed%uint64(len(each)))+p.rounds)%len(each)] //nolint:gosec // the remainder is small
 	}
 	p.rounds++
 	choices := listChoices()
