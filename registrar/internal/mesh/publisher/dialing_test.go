@@ -45,7 +45,9 @@ func TestDialingChangesWithAssignment(t *testing.T) {
 	version = f.awaitOtherCluster(payHTTP, version)
 	waitFor(t, f.ads, resourcev3.EndpointType, "the same endpoints again", func(st *xdstest.State) bool { return st.Received[names[resource.DialMarked]] > received })
 
-	f.deliver(changeSlice("pay", "10.1.0.9"))
+	outside := changeSlice("pay", "10.1.0.9")
+	outside.Slices[0].Endpoints[0].Pod = model.PodRef{} // a pod would first wait for its confirmation
+	f.deliver(outside)
 	f.awaitOtherCluster(payHTTP, version)
 	must(t, f.ads.Subscribe(resourcev3.EndpointType, names[resource.DialRelayed]))
 	f.waitForHosts(names[resource.DialRelayed], "10.1.0.9")

@@ -367,6 +367,8 @@ func TestKubeServicesAfterRestart(t *testing.T) {
 	store := newKubeStore(t)
 	first := startShop(t, store)
 	first.deliver(changeSlice("pay", "10.1.0.1", "10.1.0.7"))
+	first.subscribe(payCluster)
+	first.waitForHosts(payCluster, "10.1.0.1", "10.1.0.7") // only a confirmed endpoint is stored
 	first.stop()
 
 	f := startKube(t, store, time.Millisecond)
