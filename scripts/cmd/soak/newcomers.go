@@ -3,10 +3,12 @@ package main
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/portolan-mesh/portolan/scripts/cmd/soak/internal/client"
 	"github.com/portolan-mesh/portolan/scripts/cmd/soak/internal/model"
+	"github.com/portolan-mesh/portolan/scripts/cmd/soak/internal/plan"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
@@ -46,7 +48,13 @@ func (c *churner) prepareNewcomers(ctx context.Context) (newcomers, error) {
 }
 
 // run creates the pods, calls them until they are Ready and isOver is closed, and deletes them.
-func (n newcomers) run(ctx context.Context, clients map[string][]client.Client, isOver <-chan struct{}) error {
+func (n newcomers) run(ctx context.Context, disruption plan.Disruption, clients map[string][]client.Client, isOver <-chan struct{}) error {
+	// A node that is cut off cannot know a new pod's address; see "When a node is late" in docs/reference/services.md.
+	addressCallers := slices.DeleteFunc(slices.Clone(clients[jobNamespace]), func(c client.Client) bool {
+		lacksRegistrar := disruption == plan.KillRegistrar || disruption == plan.RestartRegistrar
+		return disruption == plan.StopAPIServer || lacksRegistrar && c.Caller.Node == formatNodeName(disruptedNode)
+	})
+	addressCallers = append(addressCallers, clients[hostnameNamespace][0]) // it has no label, and sends plaintext
 	if err := n.cluster.apply(ctx, n.pods); err != nil {
 		return err
 	}
@@ -57,8 +65,7 @@ func (n newcomers) run(ctx context.Context, clients map[string][]client.Client, 
 				n.record(from.Post(ctx, model.Request{Target: target, Port: model.HTTPPort, Path: "/"}))
 			}
 		}
-		// Only a caller without the label may dial a pod's address before its node can know the pod.
-		if ready := n.callPods(ctx, clients[hostnameNamespace][:1]); ready < len(n.targets)*nodes || !isClosed(isOver) {
+		if ready := n.callPods(ctx, addressCallers); ready < len(n.targets)*nodes || !isClosed(isOver) {
 			return fmt.Errorf("%d of the pods that were created during the disruption are Ready", ready)
 		}
 		return nil

@@ -135,7 +135,7 @@ func (s *soak) disruptAndChange(ctx context.Context, round plan.Round) error {
 		return nil
 	})
 	clients := maps.Clone(s.clients)
-	group.Go(func() error { return starting.run(ctx, clients, isOver) })
+	group.Go(func() error { return starting.run(ctx, round.Disruption, clients, isOver) })
 	group.Go(func() error {
 		<-podsMayChange
 		return s.churner.runJobs(ctx, clients, changed)
