@@ -22,7 +22,7 @@ func startGatedCluster(t *testing.T) (*cluster, *controlplane.Gate) {
 	c := startControlPlane(t)
 	c.CreateNamespace(t, shop, annotation.KeyServices)
 	gate := c.StartGate(t)
-	c.node = startNode(t, node.Options{RegistrarFlags: append(c.NodeFlags(t), gate.Flag)})
+	c.node = startNode(t, node.Options{RegistrarFlags: append(c.NodeFlags(t), gate.Flag, "--sweep-interval=1s")})
 	return c, gate
 }
 
@@ -133,7 +133,25 @@ func TestEndpointArrivesBeforeRecord(t *testing.T) {
 	if _, err := callHTTP(t.Context(), client, only.Address(80)); err == nil {
 		t.Error("a call reached the pod whose record has not arrived")
 	}
+	if _, err := callHTTP(t.Context(), client, podAddress(remote, 8080)); err == nil {
+		t.Error("a call to its IP, as from the client of a headless Service, reached that pod")
+	}
 	if got := nodetest.ReadArrivals(t, remote); got.Plaintext > 0 {
 		t.Errorf("the pod got %+v", got)
 	}
+}
+
+// If a new namespace arrives after its Service, the plaintext connections to that Service are reset.
+func TestServiceArrivesBeforeNamespace(t *testing.T) {
+	c, gate := startGatedCluster(t)
+	client, server := c.add(t, "client"), c.addServer(t, "server")
+	release := gate.Hold("namespaces")
+	c.CreateNamespace(t, "news", annotation.KeyServices)
+	early := c.CreateService(t, "news", "early", corev1.ServiceSpec{Ports: webPorts()})
+	early.SetEndpoints(t, server)
+	controlplane.Forward(t, early.Address(81), podAddress(server, 5432))
+	awaitService(t, client, c.addService(t, "later", server), server) // it arrives by the same watches
+	held := holdTCP(t, client, early.Address(81))
+	release()
+	awaitClosed(t, held)
 }

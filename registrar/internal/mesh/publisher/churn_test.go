@@ -72,7 +72,7 @@ func (n *churnNode) restartRegistrar(list ...model.Route) {
 	n.OnRegistry(registry.Event{Kind: registry.Complete})
 	n.routes = NewRoutes(n.Publisher)
 	n.routes.Apply(routes.Batch{Routes: list})
-	n.kube.SetNamespaces([]string{"shop"}, nil)
+	n.kube.SetNamespaces([]string{"shop"}, nil, nil)
 	n.deliver(services.Batch{AllServices: true, AllSlices: true})
 	must(n.t, n.AwaitProjected(n.t.Context(), nil))
 	n.AddPod(n.pod)

@@ -155,7 +155,7 @@ func startKube(t *testing.T, store kube.Store, listTimeout time.Duration, edits 
 func startShop(t *testing.T, store kube.Store, edits ...func(*Config)) *kubeFixture {
 	t.Helper()
 	f := startKube(t, store, time.Hour, edits...)
-	f.kube.SetNamespaces([]string{"shop"}, nil)
+	f.kube.SetNamespaces([]string{"shop"}, nil, nil)
 	f.AddPod(newUnnamedPod("client"))
 	f.publishPod("10.1.0.1")
 	f.publishPod("10.1.0.2")
@@ -355,7 +355,7 @@ func TestKubeServicesWaitForAllInputs(t *testing.T) {
 	if s, err := store.Load(); s != nil || err != nil {
 		t.Errorf("stored %+v, %v", s, err)
 	}
-	f.kube.SetNamespaces([]string{"shop"}, nil)
+	f.kube.SetNamespaces([]string{"shop"}, nil, nil)
 	must(t, f.AwaitServices(t.Context()))
 	f.waitForHosts(payCluster, "10.1.0.1")
 }
@@ -417,7 +417,7 @@ func TestKubeWatchRunsOnlyWhileNeeded(t *testing.T) {
 	store := newKubeStore(t)
 	f := startShop(t, store)
 	f.subscribe(payCluster)
-	f.kube.SetNamespaces(nil, nil)
+	f.kube.SetNamespaces(nil, nil, nil)
 	f.waitForDestination("10.96.0.1:80", model.NotCaptured)
 	f.deliver(changeSlice("pay", "10.1.0.2"))
 	f.waitForHosts(payCluster, "10.1.0.2")
@@ -431,13 +431,13 @@ func TestKubeWatchRunsOnlyWhileNeeded(t *testing.T) {
 	}
 
 	_, before := f.kernel.read()
-	f.kube.SetNamespaces([]string{"shop"}, nil)
+	f.kube.SetNamespaces([]string{"shop"}, nil, nil)
 	f.deliver(listShop())
 	f.waitForHosts(payCluster, "10.1.0.1")
 	if _, writes := f.kernel.read(); writes != before {
 		t.Error("the map was written although no local pod uses it")
 	}
-	f.kube.SetNamespaces(nil, nil)
+	f.kube.SetNamespaces(nil, nil, nil)
 	wait.Until(t, "the source has stopped again", func() bool { return f.source.sink.Load() == nil })
 	f.stop()
 	if s, err := store.Load(); s != nil || err != nil {

@@ -92,6 +92,7 @@ func (e *Engine) joinListings(a *address) {
 
 func (e *Engine) setMeshed(l listing, meshed bool) {
 	l.Meshed, l.Unconfirmed = meshed, false
+	e.touchWithheld(l.Address, e.addresses[l.Address])
 	if e.slices[l.slice.Key] == l.slice { // otherwise replaceSlice follows
 		e.unsavedSlices[l.slice.Key] = struct{}{}
 		e.touchService(serviceOf(l.slice))

@@ -56,9 +56,11 @@ func (e *Engine) TakeChanges() Changes {
 			}
 		} else if len(a.records) > 0 {
 			entries, a.namespace = listPodEntries(ip, a.records[0]), a.records[0].pod.Namespace
-			if a.records[0].fromStart && len(a.reported) == 0 {
+			if a.records[0].fromStart && !slices.Contains(a.reported, entries[0]) {
 				out.New = append(out.New, netip.AddrPortFrom(ip, 0))
 			}
+		} else {
+			entries, a.namespace = a.listWithheldEntries()
 		}
 		diffEntries(out.Destinations, ip, a.reported, entries)
 		e.destinations.Add(a.namespace, len(entries))

@@ -28,6 +28,58 @@ func (e *Engine) markUnconfirmed(s *model.EndpointSlice) {
 	}
 }
 
+// Relearn treats a namespace's Services and endpoints as new. Call it when the label of a namespace arrives that has had it from
+// its creation, because the namespaces have a separate watch too.
+func (e *Engine) Relearn(namespace string) {
+	for key, s := range e.services {
+		if key.Namespace != namespace {
+			continue
+		}
+		for _, p := range listPorts(s) {
+			e.newPorts = append(e.newPorts, p.At)
+		}
+		e.touchService(key)
+		for _, slice := range e.slicesOf[key] {
+			for i := range slice.Endpoints {
+				if ep := &slice.Endpoints[i]; !ep.Meshed && ep.Pod.Name != "" {
+					ep.Unconfirmed = true
+					e.unconfirmed[ep.Address], e.dirty[ep.Address] = struct{}{}, struct{}{}
+				}
+			}
+		}
+	}
+}
+
+// mayUseMesh reports whether an endpoint's pod is known to use the mesh, or could get calls and is not known to stay out.
+func mayUseMesh(ep model.SliceEndpoint) bool {
+	return ep.Meshed || ep.Unconfirmed && (ep.Ready || ep.Serving)
+}
+
+// listWithheldEntries returns the entries for an address without a record, and their namespace. They refuse the target ports of a
+// pod that may use the mesh. The client of a headless Service would otherwise dial them in plaintext.
+func (a *address) listWithheldEntries() (entries []entry, namespace string) {
+	for _, l := range a.listings {
+		switch {
+		case !l.Meshed && !l.Unconfirmed: // a pod outside the mesh may have taken over the address
+			return nil, ""
+		case l.Ready || l.Serving:
+			namespace = l.slice.Key.Namespace
+			for _, p := range l.slice.Ports {
+				entries = append(entries, entry{port: p.Number, destination: model.Refused})
+			}
+		}
+	}
+	slices.SortFunc(entries, compareEntries)
+	return slices.Compact(entries), namespace
+}
+
+// touchWithheld makes TakeChanges look at an address whose listings have changed, if they may determine its entries.
+func (e *Engine) touchWithheld(ip netip.Addr, a *address) {
+	if len(a.records) == 0 && (len(a.reported) > 0 || slices.ContainsFunc(a.listings, func(l listing) bool { return mayUseMesh(*l.SliceEndpoint) })) {
+		e.dirty[ip] = struct{}{}
+	}
+}
+
 // HasUnconfirmed reports whether ListUnconfirmed may return anything.
 func (e *Engine) HasUnconfirmed() bool { return len(e.unconfirmed) > 0 }
 

@@ -54,6 +54,8 @@ func TestNewEndpointIsConfirmed(t *testing.T) {
 			}
 			if tt.want == model.ToServiceTCP {
 				want[ip+":0"] = model.ToPod
+			} else if tt.want == model.Refused {
+				want[ip+":8080"] = model.Refused
 			}
 			checkDestinations(t, e, want)
 		})
@@ -95,4 +97,15 @@ func TestNewDestinations(t *testing.T) {
 			t.Errorf("got %s, want %s", got, want)
 		}
 	}
+}
+
+// A new pod that is not Ready cannot get plaintext, so a Service of unmeshed pods stays with kube-proxy meanwhile.
+func TestStartingPodCapturesNothing(t *testing.T) {
+	t.Parallel()
+	e, starting := newEngine(), newEndpoint("new", "10.1.0.2")
+	starting.Ready, starting.Serving = false, false
+	setServices(e, newService("pay", clusterIP))
+	setSlices(e, newSlice("pay-1", newEndpoint("old", "10.1.0.1")))
+	watchSlices(e, newSlice("pay-1", newEndpoint("old", "10.1.0.1"), starting))
+	checkDestinations(t, e, destinations{})
 }

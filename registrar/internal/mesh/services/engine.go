@@ -275,6 +275,7 @@ func (e *Engine) linkEndpoints(s *model.EndpointSlice) {
 		a := e.ensureAddress(s.Endpoints[i].Address)
 		a.listings = append(a.listings, listing{slice: s, SliceEndpoint: &s.Endpoints[i]})
 		e.joinListings(a)
+		e.touchWithheld(s.Endpoints[i].Address, a)
 	}
 }
 
@@ -306,6 +307,7 @@ func (e *Engine) unlinkSlice(s *model.EndpointSlice) {
 	for _, ep := range s.Endpoints {
 		if a := e.addresses[ep.Address]; a != nil { // nil if the slice lists the address twice
 			a.listings = slices.DeleteFunc(a.listings, func(l listing) bool { return l.slice == s })
+			e.touchWithheld(ep.Address, a)
 			e.releaseAddress(ep.Address, a)
 		}
 	}

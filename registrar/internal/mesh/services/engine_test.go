@@ -335,13 +335,13 @@ func TestLostRecord(t *testing.T) {
 	setSlices(e, newSlice("pay-1", a))
 	e.SetRecord(newRecord("a", "10.1.0.1", "true"))
 	e.DeleteRecord("a")
-	checkDestinations(t, e, destinations{"10.96.0.1:80": model.Refused})
+	checkDestinations(t, e, destinations{"10.96.0.1:80": model.Refused, "10.1.0.1:8080": model.Refused})
 
 	// A relist moves the pod to a slice that comes later in the list.
 	e.Apply(Batch{AllSlices: true, Slices: []model.EndpointSlice{newSlice("pay-1", b), newSlice("pay-2", a)}})
 	e.SetRecord(newRecord("c", "10.1.0.1", ""))
 	checkBackends(t, e, "10.96.0.1:80", "b 10.1.0.2:8080 plaintext")
-	checkDestinations(t, e, destinations{"10.96.0.1:80": model.ToServiceTCP})
+	checkDestinations(t, e, destinations{"10.96.0.1:80": model.ToServiceTCP, "10.1.0.1:8080": model.Refused})
 
 	e.SetRecord(newRecord("a", "10.1.0.1", ""))
 	checkBackends(t, e, "10.96.0.1:80", "a 10.1.0.1:8080 plaintext", "b 10.1.0.2:8080 plaintext")

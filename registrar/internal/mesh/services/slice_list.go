@@ -17,7 +17,7 @@ func (l sliceList) hasEndpoints() bool {
 // hasMeshPods counts a pod whose record is lost or may be late too. Otherwise kube-proxy would send it plaintext.
 func (l sliceList) hasMeshPods() bool {
 	return slices.ContainsFunc(l, func(s *model.EndpointSlice) bool {
-		return slices.ContainsFunc(s.Endpoints, func(ep model.SliceEndpoint) bool { return ep.Meshed || ep.Unconfirmed })
+		return slices.ContainsFunc(s.Endpoints, mayUseMesh)
 	})
 }
 

@@ -30,8 +30,8 @@ type lateResets struct {
 	log         *slog.Logger
 	now         func() time.Time
 
-	// mu guards stayedOut, which has the object UIDs of the pods that this process has seen outside the mesh by choice. The
-	// API server does not record when a pod's opt-out was removed.
+	// mu guards stayedOut, which has the object UIDs of the pods that this process has seen outside the mesh. The value is false
+	// if a pod only lacked a label. The API server does not record when a pod's opt-out was removed.
 	mu        sync.Mutex
 	stayedOut map[string]bool
 }
@@ -47,7 +47,8 @@ func (l *lateResets) observe(w model.Workload) {
 	case w.Ending == model.Finished:
 		delete(l.stayedOut, w.ObjectUID)
 	case verdict == admission.StayOut:
-		l.stayedOut[w.ObjectUID] = true
+		onlyLacksLabel := !w.Services.Asks && w.Services.OptOut == "" && w.Services.Invalid.IsZero()
+		l.stayedOut[w.ObjectUID] = l.stayedOut[w.ObjectUID] || !onlyLacksLabel
 	}
 }
 
@@ -68,7 +69,12 @@ func (l *lateResets) isLate(a *attachment) bool {
 	installed, isKnown := l.plaintext.InstalledAt()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return isKnown && w != nil && !l.stayedOut[w.ObjectUID] && !w.Started.Before(w.Services.Since) && !w.Started.Before(installed)
+	if !isKnown || w == nil || w.Started.Before(w.Services.Since) || w.Started.Before(installed) {
+		return false
+	}
+	byChoice, wasOutside := l.stayedOut[w.ObjectUID]
+	// If the label is older than a pod that lacked it, the watch of the namespaces was late.
+	return !wasOutside || !byChoice && !w.Services.Since.IsZero() && w.Created.After(w.Services.Since)
 }
 
 // sweep resets the connections to new destinations. It also repeats each late pod's reset once, because its peers may have

@@ -55,6 +55,7 @@ func TestLatePodsAreReset(t *testing.T) {
 	t.Parallel()
 	started := time.Unix(1e9, 0)
 	before, after := started.Add(-time.Hour), started.Add(time.Second)
+	observeUnlabeled := func(n *servicesNode, _ model.Workload) { n.observe(newServicesWorkload(nil, false)) }
 	for name, tt := range map[string]struct {
 		labeled, installed time.Time
 		start              func(*servicesNode, model.Workload)
@@ -66,7 +67,13 @@ func TestLatePodsAreReset(t *testing.T) {
 		"labeled while no registrar ran":  {labeled: after, installed: before},
 		"the mesh was installed":          {labeled: before, installed: after},
 		"it started in the mesh":          {start: (*servicesNode).add},
-		"its opt-out was removed":         {start: func(n *servicesNode, _ model.Workload) { n.observe(newServicesWorkload(nil, false)) }},
+		"it got its own label":            {start: observeUnlabeled},
+		"labeled just after its creation": {labeled: started, start: observeUnlabeled},
+		"the label arrived late":          {labeled: before, start: observeUnlabeled, isLate: true},
+		"its opt-out was removed": {labeled: before, start: func(n *servicesNode, w model.Workload) {
+			w.Services = model.WorkloadServices{OptOut: annotation.KeyServices}
+			n.observe(w)
+		}},
 		"a policy kept it out":            {start: func(n *servicesNode, w model.Workload) { w.Services.BlockingRule = "a policy"; n.observe(w) }},
 		"the policies were not yet known": {start: func(n *servicesNode, w model.Workload) { w.Isolation.Pending = true; n.observe(w) }, isLate: true},
 	} {
@@ -74,7 +81,7 @@ func TestLatePodsAreReset(t *testing.T) {
 			runWith15009(t, func(n *servicesNode) {
 				n.watchResets(tt.installed)
 				w := newServicesWorkload(nil, true)
-				w.Started, w.Services.Since = started, tt.labeled
+				w.Created, w.Started, w.Services.Since = started, started, tt.labeled
 				if tt.start != nil {
 					tt.start(n, w)
 				}

@@ -163,7 +163,7 @@ func TestUnlistedPolicies(t *testing.T) {
 	var watching sync.WaitGroup
 	t.Cleanup(watching.Wait)
 	watching.Go(func() {
-		c.source.WatchServiceNamespaces(t.Context(), func(labeled []string, _ map[string]string) { lists <- labeled })
+		c.source.WatchServiceNamespaces(t.Context(), func(labeled, _ []string, _ map[string]string) { lists <- labeled })
 	})
 	expectList := func(want ...string) {
 		t.Helper()

@@ -184,7 +184,7 @@ func TestLifeOfAPod(t *testing.T) {
 	want := model.Workload{
 		Namespace: shop, Name: "payments-1", UID: string(made.UID), ObjectUID: string(made.UID),
 		Account: "till", Owner: "the pods of the app payments", AppNames: []string{"payments"}, Annotations: map[string]string{annotation.KeyPorts: "8080,9090"},
-		Started: made.CreationTimestamp.Time,
+		Created: made.CreationTimestamp.Time, Started: made.CreationTimestamp.Time,
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("a new pod (-want +got):\n%s", diff)

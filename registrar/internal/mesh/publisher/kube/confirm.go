@@ -6,8 +6,10 @@ import (
 	"time"
 
 	"golang.org/x/time/rate"
+	"k8s.io/apimachinery/pkg/util/wait"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/sleep"
 )
 
 // Records reads the registry's records without relying on its watch.
@@ -23,22 +25,30 @@ const (
 	confirmInterval = time.Second
 )
 
+// maxConfirmDelay limits the pause after failed rounds, which all nodes have at the same time.
+const maxConfirmDelay = 4 * time.Second
+
 // runConfirmations asks the API server whether new endpoints without a record use the mesh, until ctx is canceled. A mesh pod's
 // record normally arrives before its endpoint, and then causes no request.
 func (p *Publisher) runConfirmations(ctx context.Context) {
 	limiter := rate.NewLimiter(rate.Every(confirmInterval), confirmRounds)
+	var delay time.Duration
 	p.kickConfirm.Run(ctx, func() {
 		p.mu.Lock()
 		isDue := len(p.engine.ListUnconfirmed()) > 0 || p.watch.needsConfirmation()
 		p.mu.Unlock()
-		if isDue && limiter.Wait(ctx) == nil {
-			p.confirmEndpoints(ctx)
+		if !isDue || limiter.Wait(ctx) != nil {
+			return
 		}
+		if delay = min(2*delay+confirmInterval, maxConfirmDelay); p.confirmEndpoints(ctx) {
+			delay = 0
+		}
+		sleep.For(ctx, wait.Jitter(delay, 1))
 	})
 }
 
-// confirmEndpoints makes one round. After a failure, publishChanges asks for the next.
-func (p *Publisher) confirmEndpoints(ctx context.Context) {
+// confirmEndpoints makes one round, and reports whether it succeeded. After a failure, publishChanges asks for the next.
+func (p *Publisher) confirmEndpoints(ctx context.Context) bool {
 	p.mu.Lock()
 	waiting, wasListed := p.engine.ListUnconfirmed(), p.watch.isListed()
 	p.mu.Unlock()
@@ -62,4 +72,5 @@ func (p *Publisher) confirmEndpoints(ctx context.Context) {
 		p.watch.confirmErr = failure
 		p.watch.isConfirmed = p.watch.isConfirmed || wasListed && p.watch.isListed() && failure == nil
 	})
+	return failure == nil
 }

@@ -43,7 +43,7 @@ func newSynced(t *testing.T, kernel Destinations) *Publisher {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p.SetNamespaces([]string{"shop"}, nil)
+	p.SetNamespaces([]string{"shop"}, nil, nil)
 	p.SetPod(model.AttachmentKey{}, true)
 	p.OnRegistry(registry.Event{Kind: registry.Complete})
 	return p
