@@ -11,6 +11,7 @@ import (
 	"net"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/portolan-mesh/portolan/scripts/harness/answer"
@@ -71,6 +72,10 @@ func tcpCommand(flags *flag.FlagSet) func(context.Context, []string, io.Writer) 
 		begin := time.Now()
 		var dialer net.Dialer
 		conn, err := dialer.DialContext(ctx, "tcp", args[0])
+		// A refused handshake gives ECONNREFUSED. This connection has opened, and its reset has arrived before the dialer woke up.
+		if errors.Is(err, syscall.ECONNRESET) {
+			return printJSON(stdout, answer.TCP{Error: err.Error(), Millis: time.Since(begin).Milliseconds()})
+		}
 		if err != nil {
 			return fmt.Errorf("dial %s: %w", args[0], err)
 		}
