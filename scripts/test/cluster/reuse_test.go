@@ -86,6 +86,8 @@ add rule inet cut input tcp sport 6443 drop
 	if got := c.awaitAddress(t, namespace, "second"); got != address {
 		t.Fatalf("second has the address %s, want first-a's %s", got, address)
 	}
+	// The bridge plugin does not announce a new pod. Without the mesh too, its neighbors keep the old MAC address for up to 45 seconds.
+	c.inNode(t, "node1", "sh", "-c", `for n in /run/netns/*; do nsenter --net="$n" ip neighbor flush to `+address+`; done; true`)
 	wait.Within(t, waitTimeout, func() string {
 		s, err := c.registrarStatus(t.Context(), 1)
 		if err != nil {
