@@ -78,7 +78,7 @@ func readGuides(t *testing.T) string {
 // guideExample is a YAML block of a page, and the heading above it.
 type guideExample struct{ heading, manifest string }
 
-// parseGuideExamples returns the text's YAML blocks. A block of rules replaces the rules of the first example.
+// parseGuideExamples returns the text's YAML blocks about routes. A block of rules replaces the rules of the first example.
 func parseGuideExamples(text string) (examples []guideExample) {
 	for _, b := range page.ParseBlocks(text) {
 		heading := strings.TrimLeft(b.Heading, "# ")
@@ -88,7 +88,7 @@ func parseGuideExamples(text string) (examples []guideExample) {
 		case strings.HasPrefix(block, "  rules:") && len(examples) > 0: // indented, so that a reader can paste it
 			head, _, _ := strings.Cut(examples[0].manifest, "  rules:")
 			examples = append(examples, guideExample{heading, head + block})
-		default:
+		case strings.Contains(block, "gateway.networking.k8s.io"):
 			examples = append(examples, guideExample{heading, block})
 		}
 	}
