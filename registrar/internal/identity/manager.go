@@ -178,6 +178,8 @@ func (m *Manager) Ensure(ctx context.Context, id model.Identity) (SVID, error) {
 
 // awaitSVID is like obtainSVID, but a request to the signer outlasts ctx's deadline, and its SVID then lingers for the next call.
 // Otherwise a pod would never start while the signer needs longer than one ADD may take.
+//
+//nolint:contextcheck // the request must outlast ctx
 func (m *Manager) awaitSVID(ctx context.Context, e *entry) (SVID, uint64, error) {
 	if m.cfg.Signer == nil || m.running.Err() != nil {
 		return m.obtainSVID(ctx, e)
@@ -190,7 +192,7 @@ func (m *Manager) awaitSVID(ctx context.Context, e *entry) (SVID, uint64, error)
 	done := make(chan result, 1)
 	asking, cancel := context.WithTimeout(m.running, firstSignTimeout)
 	m.addUser(e.id)
-	go func() { //nolint:contextcheck // it must outlast ctx
+	go func() {
 		defer cancel()
 		s, ticket, err := m.obtainSVID(asking, e)
 		m.Release(e.id)

@@ -10,7 +10,6 @@ import (
 	"github.com/containernetworking/cni/libcni"
 
 	"github.com/portolan-mesh/portolan/api/cni/ownedlist"
-
 	"github.com/portolan-mesh/portolan/testdata"
 )
 

@@ -54,7 +54,8 @@ func TestNewEndpointIsConfirmed(t *testing.T) {
 			}
 			if tt.want == model.ToServiceTCP {
 				want[ip+":0"] = model.ToPod
-			} else if tt.want == model.Refused {
+			}
+			if tt.want == model.Refused {
 				want[ip+":8080"] = model.Refused
 			}
 			checkDestinations(t, e, want)

@@ -135,7 +135,7 @@ func (p *Planner) PlanRound() Round {
 	weighted := append([]Disruption{RestartRegistrar, ReplaceDataPlane, None, None, None}, each...)
 	round := Round{Disruption: weighted[p.random.IntN(len(weighted))]}
 	if p.rounds < len(each) {
-		round.Disruption = each[(int(p.seed%uint64(len(each)))+p.rounds)%len(each)] //nolint:gosec // the remainder is small
+		round.Disruption = each[(int(p.seed%uint64(len(each)))+p.rounds)%len(each)]
 	}
 	p.rounds++
 	choices := listChoices()
