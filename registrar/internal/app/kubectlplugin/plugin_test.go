@@ -181,7 +181,7 @@ func TestCheck(t *testing.T) {
 			t.Errorf("%q is not once in\n%s", want, out)
 		}
 	}
-	if code != report.ExitFailure || errText != "kubectl portolan: 4 of 14 checks failed\n" {
+	if code != report.ExitFailure || errText != "kubectl portolan: 4 of 15 checks failed\n" {
 		t.Errorf("exit status %d, %q", code, errText)
 	}
 }
