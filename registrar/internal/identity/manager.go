@@ -208,7 +208,7 @@ func (m *Manager) awaitSVID(ctx context.Context, e *entry) (SVID, uint64, error)
 		return SVID{}, 0, cmp.Or((<-done).err, ctx.Err())
 	}
 	return SVID{}, 0, model.Problem{
-		Cause: "the signer has not issued a certificate for " + e.id.SPIFFE(), Fix: "check that `registrar signer` (Deployment portolan-signer) runs",
+		Cause: "the signer has not issued a certificate for " + e.id.SPIFFE(), Fix: "check that the Deployment portolan-signer has a ready pod",
 	}
 }
 

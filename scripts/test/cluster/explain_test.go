@@ -208,7 +208,7 @@ func TestExplain(t *testing.T) {
 				}
 				callers["fresh"] = &pods[0]
 			},
-			cause: "explained/fresh cannot call the mesh: the pod cannot start: no certificate for ", fix: "is `registrar (signer)` running",
+			cause: "explained/fresh cannot call the mesh: the signer has not issued a certificate for ", fix: "check that the Deployment portolan-(signer) ",
 			follow: func(t *testing.T, typed string) string {
 				t.Helper()
 				c.kubectl(t, "-n", meshNamespace, "scale", "deployment/portolan-"+typed, "--replicas=2")

@@ -70,6 +70,9 @@ func TestLabeledPodWaits(t *testing.T) {
 	c.Signer.Signal(t, syscall.SIGSTOP)
 	job := c.wantWaiting(t, node.PodSpec{Name: "job", Namespace: shop}, func(p *corev1.Pod) { p.Spec.ServiceAccountName = "job" }, slow)
 	c.awaitEventOf(t, shop, job.Name, slow+": the pod cannot start")
+	if verdict, works := explainCall(t, c.node, shop+"/"+job.Name, web.Address(80)); works || !strings.Contains(verdict, "shop/job cannot call the mesh: "+slow) {
+		t.Errorf("the verdict on a call of the waiting pod is %q", verdict)
+	}
 	startOthers("signer")
 	c.Signer.Signal(t, syscall.SIGCONT)
 	wait.Within(t, readyTimeout, func() string {

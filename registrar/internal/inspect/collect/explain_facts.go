@@ -178,6 +178,7 @@ func (c *Explain) serviceFacts(f *explain.Facts, caller model.Pod, records []mod
 type callerStatus struct {
 	attach.Status
 	outside string
+	waits   bool
 }
 
 // resolveCaller finds a pod on this node by name, namespace/name or workload. A namespace can have the name of a kind,
@@ -209,7 +210,8 @@ func (c *Explain) findCaller(wanted string, local []attach.Status, outside []mod
 	for _, o := range outside {
 		if matchesPod(wanted, o.Namespace, o.Name) {
 			why, _ := c.src.Pods.WhyOutside(o, "none")
-			found = append(found, callerStatus{Pod: model.Pod{Namespace: o.Namespace, Name: o.Name}, outside: why.String()})
+			waits := o.Services.Asks && !o.Running && o.Ending == model.Living
+			found = append(found, callerStatus{Pod: model.Pod{Namespace: o.Namespace, Name: o.Name}, outside: why.String(), waits: waits})
 		}
 	}
 	if len(found) == 0 {
@@ -230,7 +232,7 @@ func matchesPod(wanted, namespace, name string) bool {
 
 func (c *Explain) callerFacts(caller callerStatus) explain.Caller {
 	p := caller.Pod
-	out := explain.Caller{Pod: p.Namespace + "/" + p.Name, Fault: caller.outside}
+	out := explain.Caller{Pod: p.Namespace + "/" + p.Name, Fault: caller.outside, Waits: caller.waits}
 	if caller.outside != "" {
 		return out
 	}

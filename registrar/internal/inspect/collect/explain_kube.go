@@ -69,7 +69,9 @@ func (c *Explain) addTarget(ctx context.Context, call kubeCall, outside []model.
 func (c *Explain) addKubeFacts(ctx context.Context, call kubeCall, incomplete string) {
 	f, pod := call.f, call.caller.Pod
 	f.Kube.Incomplete, f.Kube.PortMode = cmp.Or(f.Kube.Incomplete, incomplete), c.src.PortMode
-	if !f.Caller.Services {
+	if f.Caller.Waits {
+		f.Caller.Fault = cmp.Or(f.Caller.ServicesOff, "it has not started")
+	} else if !f.Caller.Services {
 		f.Caller.ServicesOff = cmp.Or(f.Caller.ServicesOff, "it lacks the annotation "+annotation.KeyServices)
 	}
 	for _, search := range pod.ResolvConf.Searches {

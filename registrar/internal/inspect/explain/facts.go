@@ -137,6 +137,8 @@ type Caller struct {
 	RuntimeClass string `json:"runtimeClass,omitempty"`
 	// Fault is why the pod cannot call anything in the mesh, and how to fix it.
 	Fault string `json:"fault,omitempty"`
+	// Waits is true if the pod asks for the mesh and has not started, so that it makes no call at all.
+	Waits bool `json:"waits,omitempty"`
 	// Services is true if the pod uses the mesh for Kubernetes Services. Otherwise ServicesOff says why it does not.
 	Services    bool   `json:"kubernetesServices,omitempty"`
 	ServicesOff string `json:"kubernetesServicesOff,omitempty"`

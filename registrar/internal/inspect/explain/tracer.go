@@ -99,6 +99,9 @@ func (tr *tracer) traceKube(f Facts, t callTarget) {
 	switch {
 	case f.IsBackend:
 		tr.traceEndpoints(f, t)
+	case f.Caller.Waits:
+		tr.add(f.checkCaller())
+		return
 	case !tr.add(f.describeKubeCaller(), f.checkKubeTarget()) || !tr.add(f.checkKubePort()):
 		if f.Kube.Incomplete != "" && !t.isRouted {
 			tr.add(finding{step: targetStep}.doubt("the information on "+f.Node+" may be incomplete: "+f.Kube.Incomplete, "").suggest(runAgain).
