@@ -109,6 +109,9 @@ type Progress struct {
 	Since time.Time `json:"since,omitzero"`
 	// Left lists the requests and connections that are still in progress.
 	Left []model.EnvoyUse `json:"left,omitempty"`
+	// Supervised is true in each answer about a drain that has begun: the registrar keeps control of the Envoy for as long
+	// as it runs. A registrar of v0.6.0 does not, and omits the field.
+	Supervised bool `json:"supervised,omitempty"`
 }
 
 // Drain starts draining the Envoy with this admin socket as soon as another Envoy serves every pod, and returns the
@@ -156,7 +159,7 @@ func (m *Manager) findEnvoy(path string) (cache.Envoy, error) {
 // readProgress returns the progress of an Envoy that has closed its listening sockets.
 func (m *Manager) readProgress(ctx context.Context, path string) (Progress, error) {
 	m.mu.Lock()
-	p := Progress{Since: m.since[path]}
+	p := Progress{Since: m.since[path], Supervised: true}
 	m.mu.Unlock()
 	var err error
 	p.Left, err = Left(ctx, path)
