@@ -11,6 +11,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/registrar/internal/app/flags"
 	"github.com/portolan-mesh/portolan/registrar/internal/app/process"
+	"github.com/portolan-mesh/portolan/registrar/internal/app/version"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/module"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -95,7 +96,7 @@ func (c *bootstrapConfig) buildParams() (resource.BootstrapParams, error) {
 		return resource.BootstrapParams{}, fmt.Errorf("find the directory for Envoy's module: %w", err)
 	}
 	params := resource.BootstrapParams{
-		NodeID: c.mesh.Node, Cluster: c.mesh.Domain, Locality: model.Locality{Region: c.mesh.Region, Zone: c.mesh.Zone},
+		NodeID: c.mesh.Node, Cluster: c.mesh.Domain, Release: version.Get(), Locality: model.Locality{Region: c.mesh.Region, Zone: c.mesh.Zone},
 		XDSSocket: c.xdsSocket, AdminSocket: c.adminSocket, ModulePath: modulePath, AccessLog: resource.AccessLog(c.accessLog),
 	}
 	err = c.limits.applyTo(&params)

@@ -32,6 +32,8 @@ type Config struct {
 	// Admin returns the admin socket path from an Envoy's node message, or "" if the message has none. The path
 	// is unique among the node's Envoys. If Admin is nil, no paths are known.
 	Admin func(*corev3.Node) string
+	// ReadRelease returns Envoy.Release from an Envoy's node message. If it is nil, no releases are known.
+	ReadRelease func(*corev3.Node) string
 	// Adapt, if it is not nil, changes each message of Cache.NewResource for this node.
 	Adapt func(proto.Message)
 	// OmitModule, if it is not nil, changes a copy of each resource that is sent to a client for which HasModule is false,
@@ -65,9 +67,10 @@ type Batch struct {
 // sent before Release. Its methods are safe for concurrent use, never block on a client, and never call the
 // caller's functions synchronously.
 type Cache struct {
-	clock Clock
-	admin func(*corev3.Node) string
-	adapt func(proto.Message)
+	clock       Clock
+	admin       func(*corev3.Node) string
+	adapt       func(proto.Message)
+	readRelease func(*corev3.Node) string
 	// omitModule and hasModule are as in Config.
 	omitModule func(proto.Message)
 	hasModule  func(*corev3.Node) bool
@@ -96,17 +99,21 @@ func New(cfg Config) *Cache {
 	if cfg.Admin == nil {
 		cfg.Admin = func(*corev3.Node) string { return "" }
 	}
+	if cfg.ReadRelease == nil {
+		cfg.ReadRelease = func(*corev3.Node) string { return "" }
+	}
 	resources := newStore()
 	return &Cache{
-		clock:      cfg.Clock,
-		admin:      cfg.Admin,
-		adapt:      cfg.Adapt,
-		omitModule: cfg.OmitModule,
-		hasModule:  cfg.HasModule,
-		store:      resources,
-		clients:    newClientSet(resources, cfg.Clock, cfg.NodeID),
-		streams:    make(map[uint64]*Stream),
-		reporter:   reporter{log: cfg.Logger, logs: callbackQueue{limit: maxLogs}},
+		clock:       cfg.Clock,
+		admin:       cfg.Admin,
+		adapt:       cfg.Adapt,
+		readRelease: cfg.ReadRelease,
+		omitModule:  cfg.OmitModule,
+		hasModule:   cfg.HasModule,
+		store:       resources,
+		clients:     newClientSet(resources, cfg.Clock, cfg.NodeID),
+		streams:     make(map[uint64]*Stream),
+		reporter:    reporter{log: cfg.Logger, logs: callbackQueue{limit: maxLogs}},
 	}
 }
 

@@ -25,6 +25,8 @@ type client struct {
 	peer string
 	// admin is the path of the client's admin interface, empty if unknown.
 	admin string
+	// release is Envoy.Release.
+	release string
 	// draining is true if the Envoy no longer opens listeners. See SetDraining.
 	draining bool
 	// answered is true once the client has acknowledged or rejected a response.
@@ -37,9 +39,9 @@ type client struct {
 	pairing  uint64
 }
 
-// identify stores the client's node message and its admin socket path, which may be empty.
-func (cl *client) identify(node *corev3.Node, admin string) {
-	cl.node, cl.admin = node, admin
+// identify stores the client's node message, admin socket path and release. The last two may be empty.
+func (cl *client) identify(node *corev3.Node, admin, release string) {
+	cl.node, cl.admin, cl.release = node, admin, release
 	if admin != "" {
 		cl.peer = admin
 	}

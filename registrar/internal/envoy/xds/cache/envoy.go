@@ -13,6 +13,8 @@ import (
 type Envoy struct {
 	// Admin is the path of its admin socket, or empty if its bootstrap does not include the path.
 	Admin string
+	// Release is the version of the program that wrote its bootstrap, or empty for v0.6.0.
+	Release string
 	// Draining is true if SetDraining was called for it.
 	Draining bool
 	// Missing is a human-readable description of the clusters, listeners, routes, secrets or filters that it has
@@ -30,7 +32,7 @@ func (c *Cache) Envoys() []Envoy {
 	var out []Envoy
 	for _, cl := range slices.SortedFunc(maps.Keys(c.clients.byService[ADS]), func(a, b *client) int { return cmp.Compare(a.id, b.id) }) {
 		if cl.node != nil && cl.isLocalEnvoyLocked() {
-			out = append(out, Envoy{Admin: cl.admin, Draining: cl.draining, Missing: cl.missingLocked(), Behind: cl.behindLocked()})
+			out = append(out, Envoy{Admin: cl.admin, Release: cl.release, Draining: cl.draining, Missing: cl.missingLocked(), Behind: cl.behindLocked()})
 		}
 	}
 	return out

@@ -224,8 +224,8 @@ func (st *Stream) identifyLocked(node *corev3.Node) {
 		return
 	}
 	c := st.cache
-	st.client.identify(node, c.admin(node)) // node is not nil: the delta server guarantees it
-	c.store.waits.recheckAll()              // an await may depend on whether this is an Envoy
+	st.client.identify(node, c.admin(node), c.readRelease(node)) // node is not nil: the delta server guarantees it
+	c.store.waits.recheckAll()                                   // an await may depend on whether this is an Envoy
 	c.store.demand.signal()
 	st.omitsModule = c.omitModule != nil && !c.hasModule(node)
 	if node.GetUserAgentName() == envoyAgent && !st.client.isLocalEnvoyLocked() {

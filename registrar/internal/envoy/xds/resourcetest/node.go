@@ -27,7 +27,7 @@ func VIPRanges() []netip.Prefix {
 // BootstrapParams returns valid bootstrap parameters.
 func BootstrapParams() resource.BootstrapParams {
 	return resource.BootstrapParams{
-		NodeID: "node-1", Cluster: Domain, Locality: model.Locality{Region: "r1", Zone: "a"},
+		NodeID: "node-1", Cluster: Domain, Release: "v1.2.3", Locality: model.Locality{Region: "r1", Zone: "a"},
 		XDSSocket: "/run/portolan/xds/xds.sock", AdminSocket: "/run/portolan/envoy/admin.sock", MaxHeap: 1 << 30,
 	}
 }
