@@ -165,9 +165,9 @@ impl Link {
         Some(if self.is_http { self.requests.get_progress(envoy) } else { Request::Opaque })
     }
 
-    /// Reports whether Envoy has stopped reading a client's requests. With half-closes, it then no longer notices a reset.
+    /// Reports whether Envoy has stopped reading from a client. With half-closes, it then notices neither a FIN nor a reset.
     pub fn is_paused(&self) -> bool {
-        self.is_http && self.role == Role::Client && !self.is_upgraded.get() && self.envoy.get().is_some_and(|envoy| !envoy.is_reading())
+        self.role == Role::Client && !self.is_upgraded.get() && self.envoy.get().is_some_and(|envoy| !envoy.is_reading())
     }
 
     /// Runs before the next filter reads the bytes.

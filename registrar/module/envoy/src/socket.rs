@@ -181,9 +181,12 @@ impl Socket {
 
     pub fn write(&self, is_last: bool) -> (usize, Next) {
         let Some(envoy) = self.envoy.get().filter(|_| !self.is_orphan()) else { return (0, Next::Close) };
-        // A reset causes a write, even without bytes.
-        if self.link.get().is_some_and(|link| !link.has_output.get() && link.is_paused()) && envoy.get_descriptor().is_closed() {
-            return (0, Next::Close);
+        // The start of a pause and a reset cause a write, even without bytes.
+        if self.link.get().is_some_and(|link| link.is_paused()) {
+            self.note_activity(Activity::note_pause);
+            if self.is_http && !self.has_output() && envoy.get_descriptor().is_closed() {
+                return (0, Next::Close);
+            }
         }
         envoy.drain_output(|buffer| {
             let result = self.run(|stream, io| {

@@ -55,13 +55,23 @@ pub struct Activity {
     sent: usize,
     /// The server's Envoy has answered all of them.
     is_answered: bool,
+    /// Envoy has stopped reading, and would not notice an end.
+    is_paused: bool,
     ended_at: Option<Duration>,
 }
 
 impl Activity {
+    /// Notes a read, even without bytes. The client's second begins again after a pause, which may have hidden its end.
     pub fn note_read(&mut self, now: Duration, count: usize) {
-        (self.read_at, self.active_at, self.is_answered) = (now, now, false);
+        if core::mem::take(&mut self.is_paused) || count > 0 {
+            (self.read_at, self.active_at) = (now, now);
+        }
+        self.is_answered &= count == 0;
         self.sent = self.sent.wrapping_add(count);
+    }
+
+    pub fn note_pause(&mut self) {
+        self.is_paused = true;
     }
 
     pub fn note_write(&mut self, now: Duration) {
@@ -73,8 +83,11 @@ impl Activity {
         self.is_answered = self.sent & mask == count;
     }
 
-    /// Decides on the client's end, which has arrived at the time of the first call.
+    /// Decides on the client's end. It has arrived at the time of the first call, or during a pause before that.
     pub fn decide(&mut self, now: Duration, request: Request, output: Output) -> Hold {
+        if self.ended_at.is_none() {
+            self.note_read(now, 0);
+        }
         let ended_at = *self.ended_at.get_or_insert(now);
         let request = if self.is_answered { Request::Absent } else { request };
         match (request, output) {
@@ -130,6 +143,17 @@ mod tests {
     fn late_end_or_incomplete_request_cancels() {
         assert_eq!(start().decide(ms(2001), Request::Waiting, Output::Written), Hold::Release);
         assert_eq!(start().decide(ms(1000), Request::Incomplete, Output::Written), Hold::Release);
+    }
+
+    #[test]
+    fn end_during_a_pause_is_not_late() {
+        let mut activity = start();
+        activity.note_pause();
+        assert_eq!({ activity }.decide(ms(5000), Request::Forwarded, Output::Written), Hold::For(GRACE_TIME));
+        activity.note_read(ms(5000), 0);
+        assert_eq!({ activity }.decide(ms(5000), Request::Forwarded, Output::Written), Hold::For(GRACE_TIME));
+        activity.note_read(ms(6001), 0);
+        assert_eq!(activity.decide(ms(6001), Request::Forwarded, Output::Written), Hold::Release);
     }
 
     #[test]

@@ -68,6 +68,32 @@ func TestWireHalfClosedClient(t *testing.T) {
 	})
 }
 
+// Envoy does not read while a pipelined request waits, so it handles the FIN long after the client has sent it.
+func TestWireHalfCloseDuringPause(t *testing.T) {
+	t.Parallel()
+	forEachCallPath(t, []route{byMeshName, byClusterIP, toUnmeshed}, func(p callPath) {
+		sizes := map[string]int{"/small": 2, "/large": 32 << 20}
+		p.server.ServeHTTP(p, ":8080", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			_, _ = io.CopyN(w, zeros{}, int64(sizes[r.URL.Path]))
+		}))
+		early, late := p.dial(), p.dial()
+		requests := p.formatRequest("GET /large", "\r\n") + p.formatRequest("GET /small", "\r\n")
+		early.send(requests)
+		_ = early.CloseWrite()
+		late.send(requests)
+		_, _ = late.in.Peek(1)
+		_ = late.CloseWrite()
+		_ = passTimeouts(p.Context())
+		for _, c := range []*callConn{early, late} {
+			for _, path := range []string{"/large", "/small"} {
+				if got := c.readWhole(http.MethodGet); got.status != http.StatusOK || len(got.body) != sizes[path] {
+					p.Errorf("%s: got %d with %d bytes", path, got.status, len(got.body))
+				}
+			}
+		}
+	})
+}
+
 // A client can half-close between two parts of a response, also of the second one on its connection.
 func TestWireHalfCloseDuringResponse(t *testing.T) {
 	t.Parallel()

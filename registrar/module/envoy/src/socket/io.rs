@@ -30,9 +30,7 @@ impl Connection for Io<'_> {
             Some(application) => application.receive(self.envoy),
             None => self.envoy.receive(),
         };
-        if count > 0 {
-            self.socket.note_activity(|activity| activity.note_read(read_clock(), count));
-        }
+        self.socket.note_activity(|activity| activity.note_read(read_clock(), count));
         self.added += count;
         result
     }
