@@ -28,11 +28,14 @@ func (e *Engine) markUnconfirmed(s *model.EndpointSlice) {
 	}
 }
 
-// Relearn treats a namespace's Services and endpoints as new. Call it when the label of a namespace arrives that has had it from
-// its creation, because the namespaces have a separate watch too.
-func (e *Engine) Relearn(namespace string) {
+// Relearn treats the Services and endpoints of these namespaces as new. Call it when the label of a namespace arrives that has had
+// it from its creation, because the namespaces have a separate watch too.
+func (e *Engine) Relearn(namespaces map[string]bool) {
+	if len(namespaces) == 0 {
+		return
+	}
 	for key, s := range e.services {
-		if key.Namespace != namespace {
+		if !namespaces[key.Namespace] {
 			continue
 		}
 		for _, p := range listPorts(s) {

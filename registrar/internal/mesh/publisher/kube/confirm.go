@@ -40,9 +40,11 @@ func (p *Publisher) runConfirmations(ctx context.Context) {
 		if !isDue || limiter.Wait(ctx) != nil {
 			return
 		}
-		if delay = min(2*delay+confirmInterval, maxConfirmDelay); p.confirmEndpoints(ctx) {
+		if p.confirmEndpoints(ctx) {
 			delay = 0
+			return
 		}
+		delay = min(2*delay+confirmInterval, maxConfirmDelay)
 		sleep.For(ctx, wait.Jitter(delay, 1))
 	})
 }
