@@ -38,6 +38,9 @@ func (c Open) IsConnecting() bool { return c.socket.hasState(dialing) && c.socke
 // HasMark reports whether the connection's socket has one of the marks.
 func (c Open) HasMark(marks ...uint32) bool { return c.socket.hasMark(marks...) }
 
+// Inode returns the inode number of the connection's socket, or 0 if no process has it open.
+func (c Open) Inode() uint32 { return c.socket.Inode }
+
 // Lister is [List], or [Cache.List]. The caller may modify its result.
 type Lister func(path string) ([]Open, error)
 

@@ -74,6 +74,8 @@ type Socket struct {
 	Device uint32
 	// Unread and Unacknowledged are the bytes in the receive and send queues of a connection.
 	Unread, Unacknowledged uint32
+	// Inode is the number in the links of /proc/PID/fd. It is 0 unless a process has the socket open.
+	Inode uint32
 
 	attributes []byte
 }
@@ -83,6 +85,7 @@ const (
 	socketID             = 4
 	socketUnread         = 56
 	socketUnacknowledged = 60
+	socketInode          = 68
 	socketSize           = 72
 )
 
@@ -99,6 +102,7 @@ func ParseSocket(b []byte) (Socket, error) {
 		Device:         binary.NativeEndian.Uint32(id[idDevice:]),
 		Unread:         binary.NativeEndian.Uint32(b[socketUnread:]),
 		Unacknowledged: binary.NativeEndian.Uint32(b[socketUnacknowledged:]),
+		Inode:          binary.NativeEndian.Uint32(b[socketInode:]),
 		attributes:     b[socketSize:],
 	}, nil
 }

@@ -117,7 +117,7 @@ func TestCheckCapacity(t *testing.T) {
 	must(admin.NodeV1().RuntimeClasses().Create(t.Context(), &nodev1.RuntimeClass{
 		Name: namespace, Handler: "vm", Overhead: &nodev1.Overhead{PodFixed: parseResources("memory=1Mi")},
 	}, create))
-	addPod := func(node string, spec corev1.PodSpec, labels map[string]string, phase corev1.PodPhase) {
+	addPod := func(node string, spec corev1.PodSpec, labels map[string]string, phase corev1.PodPhase) (name string) {
 		t.Helper()
 		spec.NodeName, spec.PriorityClassName = node, ""
 		pods := admin.CoreV1().Pods(namespace)
@@ -127,6 +127,7 @@ func TestCheckCapacity(t *testing.T) {
 			pod.Status.Phase = phase
 			must(pods.UpdateStatus(t.Context(), pod, metav1.UpdateOptions{}))
 		}
+		return pod.Name
 	}
 	containers := func(name, requests string) []corev1.Container {
 		return []corev1.Container{{Name: name, Image: "app", Resources: corev1.ResourceRequirements{Requests: parseResources(requests)}}}
@@ -155,13 +156,17 @@ func TestCheckCapacity(t *testing.T) {
 		{"rolling", 2, 1, corev1.PodSpec{Containers: fits}, "", ""},
 		{"sidecar", 1, 1, corev1.PodSpec{Containers: fits, InitContainers: sidecar}, "", "cpu"},
 		{"succeeded", 1, 2, corev1.PodSpec{Containers: fits}, corev1.PodSucceeded, ""},
+		{"terminating", 2, 1, corev1.PodSpec{Containers: fits}, "", "cpu memory"}, // an old Envoy keeps its requests
 	} {
 		node := namespace + "-" + tt.node
 		must(admin.CoreV1().Nodes().Create(t.Context(), &corev1.Node{
 			Name: node, Status: corev1.NodeStatus{Allocatable: parseResources("cpu=1 memory=1Gi pods=510")},
 		}, create))
-		for range tt.dataPlanes {
-			addPod(node, dataPlane, map[string]string{"app.kubernetes.io/name": "portolan-dataplane"}, "")
+		for i := range tt.dataPlanes {
+			name := addPod(node, dataPlane, map[string]string{"app.kubernetes.io/name": "portolan-dataplane"}, "")
+			if i == 0 && tt.node == "terminating" {
+				must(nil, admin.CoreV1().Pods(namespace).Delete(t.Context(), name, metav1.DeleteOptions{}))
+			}
 		}
 		for range tt.apps {
 			addPod(node, tt.app, nil, tt.phase)

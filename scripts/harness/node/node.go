@@ -209,7 +209,7 @@ func (n *Node) StartDNS(ctx context.Context) error {
 // StartEnvoy gets Envoy's configuration from the registrar, starts Envoy and
 // waits until it serves.
 func (n *Node) StartEnvoy(ctx context.Context) error {
-	if err := n.startEnvoy(ctx, n.Envoy, n.adminPath(n.Envoy)); err != nil {
+	if err := n.startEnvoy(ctx, n.Envoy, n.AdminPath(n.Envoy)); err != nil {
 		return err
 	}
 	return awaitStartup(ctx, "Envoy's /ready", func(ctx context.Context) error {
@@ -218,9 +218,9 @@ func (n *Node) StartEnvoy(ctx context.Context) error {
 	}, n.Envoy)
 }
 
-// adminPath returns the path of an Envoy's admin socket. The first Envoy's path also serves as the link to the
+// AdminPath returns the path of an Envoy's admin socket. The first Envoy's path also serves as the link to the
 // newest Envoy.
-func (n *Node) adminPath(envoy *Process) string {
+func (n *Node) AdminPath(envoy *Process) string {
 	if envoy.Name == "envoy" {
 		return adminPath
 	}
@@ -278,11 +278,11 @@ func (n *Node) SetWorkers(workers int) { n.options.Workers = workers }
 func (n *Node) SurgeEnvoy(ctx context.Context) (retire func(context.Context) error, err error) {
 	name := n.nextName("envoy")
 	old, next := n.Envoy, n.newProcess(name, n.envoyArgs(name), nil)
-	if err := n.startEnvoy(ctx, next, n.adminPath(next)); err != nil {
+	if err := n.startEnvoy(ctx, next, n.AdminPath(next)); err != nil {
 		return nil, err
 	}
 	err = awaitStartup(ctx, "the new Envoy", func(ctx context.Context) error {
-		_, err := runCommand(ctx, n.Binary("registrar"), "envoy", "ready", "--admin-path", n.adminPath(next))
+		_, err := runCommand(ctx, n.Binary("registrar"), "envoy", "ready", "--admin-path", n.AdminPath(next))
 		return err
 	}, next)
 	if err != nil {
@@ -297,7 +297,7 @@ func (n *Node) SurgeEnvoy(ctx context.Context) (retire func(context.Context) err
 
 // DrainEnvoy runs `registrar envoy drain` for an Envoy that is being replaced, and returns its output.
 func (n *Node) DrainEnvoy(ctx context.Context, envoy *Process, args ...string) (string, error) {
-	return runCommand(ctx, append([]string{n.Binary("registrar"), "envoy", "drain", "--admin-path", n.adminPath(envoy), "--idle-time", "2s"}, args...)...)
+	return runCommand(ctx, append([]string{n.Binary("registrar"), "envoy", "drain", "--admin-path", n.AdminPath(envoy), "--idle-time", "2s"}, args...)...)
 }
 
 // WaitReady waits until the registrar is ready.

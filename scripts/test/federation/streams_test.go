@@ -3,11 +3,13 @@ package federation
 import (
 	"bufio"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"net/netip"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -19,10 +21,11 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/harness/meshes"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/streamtest"
+	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
 // Raw TCP and upgraded connections between two meshes end as direct connections do, at every size and over a link with a delay.
-// A writer's reset passes the ingress, and if an Envoy is killed, both applications get a reset.
+// A writer's reset passes the ingress, and both applications get a reset if an old Envoy's connections are reset, or an Envoy is killed.
 func TestStreamEnds(t *testing.T) {
 	p := startMeshPair(t)
 	spec := newServerSpec("payments-1", "payments")
@@ -59,21 +62,54 @@ func TestStreamEnds(t *testing.T) {
 	checkResetsArrive(t, "raw TCP", connect)
 	checkResetsArrive(t, "upgraded", upgrade)
 
-	open := map[string]streamtest.Pair{"raw TCP": connect(), "upgraded": upgrade()}
-	for _, pair := range open {
-		exchangeBytes(t, pair)
+	wantResets := func(cut func()) {
+		t.Helper()
+		open := map[string]streamtest.Pair{"raw TCP": connect(), "upgraded": upgrade()}
+		for _, pair := range open {
+			exchangeBytes(t, pair)
+		}
+		cut()
+		for kind, pair := range open {
+			if near, far := streamtest.Read(pair.Client), streamtest.Read(pair.Server); near.End != streamtest.Reset || far.End != streamtest.Reset {
+				t.Errorf("%s: the client got %v and the server %v, want resets", kind, near, far)
+			}
+		}
 	}
-	processes, err := p.Consumer.Processes(t.Context())
+	wantResets(func() { resetOldIngress(t, p.Owner) })
+	wantResets(func() {
+		processes, err := p.Consumer.Processes(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := p.Consumer.Exec(t.Context(), "sh", "-c", "kill -KILL "+strconv.Itoa(processes.Envoy)); err != nil {
+			t.Fatal(err)
+		}
+	})
+}
+
+// resetOldIngress replaces a mesh's Envoy, and resets the old one's connections, so that it exits.
+func resetOldIngress(t *testing.T, m *meshes.Mesh) {
+	t.Helper()
+	// No pod has this connection, so only a reset on the node reaches it.
+	silent, err := m.Dial(t.Context(), net.JoinHostPort(meshes.FirstAddress, "15443"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := p.Consumer.Exec(t.Context(), "sh", "-c", "kill -KILL "+strconv.Itoa(processes.Envoy)); err != nil {
-		t.Fatal(err)
-	}
-	for kind, pair := range open {
-		if near, far := streamtest.Read(pair.Client), streamtest.Read(pair.Server); near.End != streamtest.Reset || far.End != streamtest.Reset {
-			t.Errorf("%s: the client got %v and the server %v, want resets", kind, near, far)
+	defer silent.Close()
+	replaced := make(chan error, 1)
+	go func() { replaced <- m.ReplaceEnvoy(t.Context()) }()
+	wait.For(t, func() string {
+		out, err := m.Registrar(t.Context(), "reconnect", "-A", "--outdated")
+		if err != nil || !strings.Contains(out, "the ingress") {
+			return fmt.Sprint(out, err)
 		}
+		return ""
+	})
+	if got := streamtest.Read(silent); got.End != streamtest.Reset {
+		t.Errorf("a connection that the ingress has not forwarded got %v, want a reset", got)
+	}
+	if err := <-replaced; err != nil {
+		t.Fatal(err)
 	}
 }
 

@@ -77,6 +77,7 @@ func NewEnvoyCommand(s process.Streams) *cobra.Command {
 			if c.Limit < 0 {
 				return fmt.Errorf("--limit %s: must be 0 or a positive duration", c.Limit)
 			}
+			defer shareSockets(cmd.Context(), c.Admin, s.Err)()
 			inUse, err := c.drain(cmd.Context())
 			if inUse {
 				fmt.Fprintf(s.Out, "the limit of %s has passed, and this Envoy is still in use: `registrar status` lists the open requests and connections\n", c.Limit)

@@ -25,6 +25,7 @@ func NewReconnectCommand(s process.Streams) *cobra.Command {
 				return err
 			}
 			query := url.Values{"namespace": {o.Namespace}, "client": {o.Client}, "reset": {strconv.FormatBool(!o.DryRun)}}
+			query.Set("outdated", strconv.FormatBool(o.Outdated))
 			var result status.BypassReport
 			if _, err := adminclient.FetchJSON(cmd.Context(), socket, status.ReconnectPath+"?"+query.Encode(), &result); err != nil {
 				return err

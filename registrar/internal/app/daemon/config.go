@@ -34,6 +34,7 @@ type runConfig struct {
 	Install       flags.Install
 	Cluster       clusterConfig
 	DrainWait     time.Duration
+	CloseTime     time.Duration
 	SweepInterval time.Duration
 	Identity      identityConfig
 	XDSGroup      int
@@ -61,6 +62,7 @@ func (c *runConfig) addFlags(f *pflag.FlagSet) {
 	c.Ingress.addFlags(f)
 	c.Install.AddFlags(f)
 	f.DurationVar(&c.DrainWait, "drain-wait", time.Second, "maximum time that a CNI DEL waits for this node's Envoy to release the pod")
+	f.DurationVar(&c.CloseTime, "old-envoy-close-time", 10*time.Minute, "maximum time over which the connections of an old Envoy are reset, if it may not keep them")
 	f.DurationVar(&c.SweepInterval, "sweep-interval", 10*time.Second, "how often the capture rules, the spool and attachments without a pod are checked")
 	f.IntVar(&c.XDSGroup, "xds-socket-gid", -1, "group that may connect to the xDS socket; -1 leaves it as created")
 	f.StringVar(&c.LogLevel, "log-level", "info", "minimum log level: debug, info, warn or error")
@@ -81,6 +83,9 @@ func (c *runConfig) validate() error {
 	}
 	if c.SweepInterval <= 0 {
 		errs = append(errs, fmt.Errorf("--sweep-interval %s: must be positive", c.SweepInterval))
+	}
+	if c.CloseTime <= 0 {
+		errs = append(errs, fmt.Errorf("--old-envoy-close-time %s: must be positive", c.CloseTime))
 	}
 	if c.DrainWait < 0 {
 		errs = append(errs, fmt.Errorf("--drain-wait %s: must not be negative", c.DrainWait))

@@ -2,12 +2,14 @@ package daemon
 
 import (
 	"cmp"
+	"context"
 	"net/http"
 	"net/netip"
 	"time"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/app/process"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/bypass"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/outdated"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 )
 
@@ -17,6 +19,10 @@ func (d *daemon) newBypassFinder() bypass.Finder {
 		f.LookupWorkload = d.cluster.source.Known
 	}
 	return f
+}
+
+func (d *daemon) newOutdatedFinder() outdated.Finder {
+	return outdated.Finder{Envoys: d.handover, Pods: d.pods.Pods, FindWorkload: d.newBypassFinder().FindWorkload}
 }
 
 // latePlaintext implements attach.Plaintext.
@@ -40,6 +46,10 @@ func (p latePlaintext) TakeNewDestinations() map[netip.AddrPort]time.Time {
 
 func (d *daemon) handleReconnect(w http.ResponseWriter, r *http.Request) {
 	selector := bypass.Selector{Namespace: r.FormValue("namespace"), Client: r.FormValue("client")}
+	if r.FormValue("outdated") == "true" {
+		process.WriteJSON(w, d.reconnectOutdated(r.Context(), selector, r.FormValue("reset") == "true"))
+		return
+	}
 	// A working connection must not be reset while a new one would fail, and without the Services the list would be empty.
 	switch problem := cmp.Or(d.publisher.Missing(), d.publisher.Kube().Problem()); {
 	case problem != "":
@@ -53,4 +63,22 @@ func (d *daemon) handleReconnect(w http.ResponseWriter, r *http.Request) {
 		}
 		process.WriteJSON(w, report)
 	}
+}
+
+func (d *daemon) reconnectOutdated(ctx context.Context, selector bypass.Selector, reset bool) status.BypassReport {
+	problem := d.publisher.Missing()
+	if problem == "" && reset && !d.handover.HasSuccessor() {
+		problem = "no Envoy accepts new connections"
+	}
+	switch {
+	case problem != "":
+		return status.BypassReport{Problems: []string{"skipped the pods on " + d.cfg.Mesh.Node + ": " + problem}}
+	case !reset:
+		return d.newOutdatedFinder().List(ctx, selector)
+	}
+	report := d.newOutdatedFinder().Reset(ctx, selector)
+	for _, o := range report.Outdated {
+		d.log.Info("reset outdated connections on request", "pod", o.FormatPod(), "path", o.Path, "connections", o.Connections)
+	}
+	return report
 }

@@ -39,6 +39,7 @@ func addCompletions(root *cobra.Command, c *kubectl.Cluster) {
 		for _, sub := range cmd.Commands() {
 			completeFlag(sub, "skip-node", completeNames(c, "get", "nodes"))
 		}
+		completeFlag(cmd, "node", completeNames(c, "get", "nodes"))
 		completeFlag(cmd, "namespace", completeNamespaces)
 	}
 }

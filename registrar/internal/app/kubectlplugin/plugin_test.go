@@ -239,7 +239,7 @@ esac`
 		`*/pods\?*) echo '{"items": [{"metadata": {"namespace": "portolan-system", "labels": {"app.kubernetes.io/name": "portolan-dataplane"}}, "spec": {"nodeName": "node1"}}]}' ;;
 		*/nodes\?*) echo '{"items": [{"metadata": {"name": "node1"}, "status": {"allocatable": {"pods": "1"}}}]}' ;;
 		*/apis/apps/*) echo '{"items": [{"metadata": {"name": "a"}, "spec": {"template": {"spec": {"containers": [{"image": "portolan/registrar"}]}}}}]}' ;;`: {
-			"capacity       warning: no room for a second data plane pod on node1 (pods): ",
+			"capacity       warning: no room for the next data plane pod on node1 (pods): ",
 			"image          warning: a node that lacks the image portolan/registrar pulls it", "for daemonset/a and deployment/a: ",
 		},
 		`*--raw*) echo 'Error from server (Forbidden)' >&2; exit 1 ;;`: {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -14,31 +15,57 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/app/report"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/kubectl"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 )
 
+// reconnectOptions adds the flag that only the plugin has.
+type reconnectOptions struct {
+	report.ReconnectOptions
+
+	node string
+}
+
+// completeScope lets --node alone select all namespaces, and refuses to reset the mesh connections of many workloads on all nodes.
+func (o *reconnectOptions) completeScope(args []string) error {
+	o.node = strings.TrimPrefix(o.node, "node/")
+	if o.node != "" && o.Namespace == "" && len(args) == 0 {
+		o.AllNamespaces = true
+	}
+	if o.Outdated && !o.DryRun && o.node == "" && cmp.Or(args...) == "" {
+		return errors.New("--outdated resets one workload or one node at a time: add CLIENT or --node NODE, or list the connections with --dry-run")
+	}
+	return nil
+}
+
 func newReconnectCommand(s process.Streams, c *kubectl.Cluster) *cobra.Command {
-	var o report.ReconnectOptions
+	var o reconnectOptions
 	cmd := &cobra.Command{
 		Use: report.ReconnectUsage, Short: report.ReconnectSummary, Long: report.ReconnectHelp + "\n\nCLIENT can also be any WORKLOAD that selects the pods of only one workload.\n" + workloadHelp,
-		Args:    cobra.MaximumNArgs(1),
-		Example: "  kubectl portolan reconnect -A --dry-run\n  kubectl portolan reconnect -n shop deploy/checkout",
+		Args: cobra.MaximumNArgs(1),
+		Example: "  kubectl portolan reconnect -A --dry-run\n  kubectl portolan reconnect -n shop deploy/checkout\n" +
+			"  kubectl portolan reconnect --outdated -n shop sts/db\n  kubectl portolan reconnect --outdated --node node1",
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := o.completeScope(args); err != nil {
+				return err
+			}
 			result, err := reconnectWorkload(withProgress(cmd.Context(), s), c, &o, args)
 			if err != nil {
 				return err
 			}
-			if result.Pods+len(result.Problems) == 0 {
+			isWholeNode := o.node != "" && o.AllNamespaces && o.Client == "" // it may have no pod
+			if result.Pods+len(result.Problems) == 0 && !isWholeNode {
 				return newNoClientError(o)
 			}
 			return o.Print(s.Out, result)
 		},
 	}
 	o.AddFlags(cmd)
+	cmd.Flags().StringVar(&o.node, "node", "", "select only the pods of this node; without -n or CLIENT, select all of them and the node's ingress")
 	return cmd
 }
 
 // reconnectWorkload passes the argument to the nodes if they can select its pods themselves, and otherwise names each pod.
-func reconnectWorkload(ctx context.Context, c *kubectl.Cluster, o *report.ReconnectOptions, args []string) (all status.BypassReport, err error) {
+func reconnectWorkload(ctx context.Context, c *kubectl.Cluster, o *reconnectOptions, args []string) (all status.BypassReport, err error) {
 	name := unknownName{text: cmp.Or(args...), namespace: o.Namespace, allNamespaces: o.AllNamespaces}
 	if ref, err := parseWorkloadRef(name.text, o.Namespace); err == nil && !o.AllNamespaces {
 		o.Namespace = ref.namespace
@@ -71,18 +98,29 @@ func reconnectWorkload(ctx context.Context, c *kubectl.Cluster, o *report.Reconn
 	})
 }
 
-func newNoClientError(o report.ReconnectOptions) error {
-	return fmt.Errorf("found no pod that uses the mesh for Services (%s in %s): check the names and the namespace's label",
-		cmp.Or(o.Client, "all pods"), cmp.Or(o.Namespace, "all namespaces"))
+func newNoClientError(o reconnectOptions) error {
+	selection := text.JoinParts(" on ", cmp.Or(o.Client, "all pods")+" in "+cmp.Or(o.Namespace, "all namespaces"), o.node)
+	if o.Outdated {
+		return fmt.Errorf("found no pod that has used the mesh (%s): check the names", selection)
+	}
+	return fmt.Errorf("found no pod that uses the mesh for Services (%s): check the names and the namespace's label", selection)
 }
 
 // reconnectCluster runs `registrar reconnect` for the clients of each node, and merges the reports. An empty client selects all pods.
-func reconnectCluster(ctx context.Context, c *kubectl.Cluster, o report.ReconnectOptions, listClients func(node string) []string) (all status.BypassReport, err error) {
+func reconnectCluster(ctx context.Context, c *kubectl.Cluster, o reconnectOptions, listClients func(node string) []string) (all status.BypassReport, err error) {
 	nodes, err := c.Nodes(ctx)
 	if err != nil {
 		return all, err
 	}
+	if o.node != "" {
+		if nodes = slices.DeleteFunc(nodes, func(n kubectl.Node) bool { return n.Name != o.node }); len(nodes) == 0 {
+			return all, fmt.Errorf("--node %.80q is no node of the mesh: `kubectl portolan status` lists them", o.node)
+		}
+	}
 	command := []string{"reconnect", "-o", "json", "--namespace=" + o.Namespace, fmt.Sprint("--all-namespaces=", o.AllNamespaces), fmt.Sprint("--dry-run=", o.DryRun)}
+	if o.Outdated { // v0.6.0 does not know the flag
+		command = append(command, "--outdated")
+	}
 	ask := func(node kubectl.Node, client string) (r status.BypassReport) {
 		if node.Problem != "" {
 			return status.BypassReport{Problems: []string{node.Problem}}
@@ -101,6 +139,7 @@ func reconnectCluster(ctx context.Context, c *kubectl.Cluster, o report.Reconnec
 	})
 	for _, r := range slices.Concat(reports...) {
 		all.Pods, all.Found, all.Problems = all.Pods+r.Pods, append(all.Found, r.Found...), append(all.Problems, r.Problems...)
+		all.Outdated = append(all.Outdated, r.Outdated...)
 	}
 	return all, nil
 }

@@ -20,10 +20,13 @@ import (
 // The help of both reconnect commands.
 const (
 	ReconnectUsage   = "reconnect [CLIENT]"
-	ReconnectSummary = "reset the plaintext connections that are older than the label"
+	ReconnectSummary = "reset the plaintext connections from before the label, or those that use an outdated path"
 	ReconnectHelp    = `Resets the connections that pods opened before they or their servers joined the mesh, so that they connect again
 with mutual TLS. Requests in progress on these connections fail. Other connections are not affected.
 CLIENT is POD, deploy/NAME, sts/NAME or ds/NAME. The default is every pod of the namespace.
+
+With --outdated, it instead resets the connections to and from the pods that still use an old Envoy, or that still use
+Envoy although the pod has lost the label.
 
 Exit status: 0 on success, 2 when the connections of a pod or a node could not be listed or reset, 1 on other errors.`
 )
@@ -35,7 +38,9 @@ type ReconnectOptions struct {
 	// Client is KIND/NAME with the kind's short name, or empty.
 	Client string
 	DryRun bool
-	output Format
+	// Outdated selects the connections of package outdated instead of plaintext.
+	Outdated bool
+	output   Format
 }
 
 // AddFlags adds the flags.
@@ -43,6 +48,7 @@ func (o *ReconnectOptions) AddFlags(cmd *cobra.Command) {
 	cmd.Flags().StringVarP(&o.Namespace, "namespace", "n", "", "namespace of the client pods")
 	cmd.Flags().BoolVarP(&o.AllNamespaces, "all-namespaces", "A", false, "select the client pods of all namespaces")
 	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "only list the connections")
+	cmd.Flags().BoolVar(&o.Outdated, "outdated", false, "select the connections that use an outdated path, such as an old Envoy, instead of plaintext")
 	o.output.AddFlag(cmd)
 }
 
@@ -71,6 +77,7 @@ func (o *ReconnectOptions) Print(w io.Writer, r status.BypassReport) error {
 	slices.SortStableFunc(r.Found, func(a, b status.Bypass) int {
 		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Pod, b.Pod))
 	})
+	slices.SortStableFunc(r.Outdated, func(a, b status.Outdated) int { return cmp.Compare(a.FormatPod(), b.FormatPod()) })
 	err := o.output.Print(w, r, func(w io.Writer) error { return o.printTable(w, r) })
 	if err == nil && len(r.Problems) > 0 {
 		return process.ExitError{Status: ExitFailure, Err: errors.New("some connections may remain")}
@@ -84,14 +91,24 @@ func (o *ReconnectOptions) printTable(w io.Writer, r status.BypassReport) error 
 	if len(r.Found) > 0 {
 		fmt.Fprintln(t, "POD\tWORKLOAD\tTARGET\tCONNECTIONS")
 	}
-	count, verb := 0, "reset"
+	count, verb, noun := 0, "reset", "plaintext connection"
 	for _, b := range r.Found {
 		fmt.Fprintf(t, "%s/%s\t%s\t%s\t%d\n", b.Namespace, b.Pod, cmp.Or(b.Workload, "-"), b.FormatTarget(), b.Connections)
 		count += b.Connections
 	}
+	if len(r.Outdated) > 0 {
+		fmt.Fprintln(t, "POD\tWORKLOAD\tPATH\tCONNECTIONS")
+	}
+	for _, c := range r.Outdated {
+		fmt.Fprintf(t, "%s\t%s\t%s\t%d\n", c.FormatPod(), cmp.Or(c.Workload, "-"), c.Path, c.Connections)
+		count += c.Connections
+	}
+	if o.Outdated {
+		noun = "outdated connection"
+	}
 	if o.DryRun {
 		verb = "would reset"
 	}
-	fmt.Fprintf(t, "%s %s after inspecting %s\n", verb, text.FormatCount(count, "plaintext connection"), text.FormatCount(r.Pods, "pod"))
+	fmt.Fprintf(t, "%s %s after inspecting %s\n", verb, text.FormatCount(count, noun), text.FormatCount(r.Pods, "pod"))
 	return t.Flush()
 }

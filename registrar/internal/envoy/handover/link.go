@@ -28,11 +28,15 @@ type linkState struct {
 	failed string
 }
 
-// Run keeps Config.Link pointing to the newest Envoy until ctx is canceled.
+// Run keeps Config.Link pointing to the newest Envoy, and supervises the old Envoys, until ctx is canceled.
 func (m *Manager) Run(ctx context.Context) {
+	var closing sync.WaitGroup
+	defer closing.Wait()
+	closing.Go(func() { m.closeOld(ctx) })
 	check := time.NewTicker(linkInterval)
 	defer check.Stop()
 	for {
+		m.updateDrains(ctx)
 		m.updateLink(ctx)
 		select {
 		case <-ctx.Done():
@@ -51,6 +55,10 @@ func (m *Manager) updateLink(ctx context.Context) {
 		m.link.target = path
 		return
 	}
+	if isLiveSocket(ctx, m.cfg.Link) { // its Envoy has not reconnected yet
+		m.link.target = ""
+		return
+	}
 	if err := replaceLink(m.cfg.Link, path); err != nil {
 		if path != m.link.failed {
 			m.cfg.Log.Warn("cannot link to the newest Envoy's admin socket", "envoy", path, "link", m.cfg.Link, "error", err)
@@ -60,6 +68,7 @@ func (m *Manager) updateLink(ctx context.Context) {
 	}
 	m.link.target, m.link.failed = path, ""
 	removeStaleSockets(ctx, m.cfg.Link)
+	removeStaleMarkers(filepath.Dir(m.cfg.Link))
 }
 
 // chooseLinkTarget returns the admin socket of the newest configured Envoy. It returns "" if there is none, or if
@@ -69,7 +78,7 @@ func chooseLinkTarget(envoys []cache.Envoy, link string) string {
 		return ""
 	}
 	for _, e := range slices.Backward(envoys) {
-		if e.Admin != "" && !e.Draining && e.Missing == "" {
+		if e.Admin != "" && !e.Draining && e.Missing == "" && readMarker(e.Admin).IsZero() {
 			return e.Admin
 		}
 	}
@@ -104,12 +113,20 @@ func removeStaleSockets(ctx context.Context, path string) {
 		if info, err := os.Lstat(s); err != nil || info.Mode().Type() != fs.ModeSocket || time.Since(info.ModTime()) < time.Minute {
 			continue
 		}
-		var d net.Dialer
-		conn, err := d.DialContext(ctx, "unix", s)
-		if err == nil {
-			_ = conn.Close()
-		} else if errors.Is(err, unix.ECONNREFUSED) {
+		if !isLiveSocket(ctx, s) {
 			_ = os.Remove(s) // it stays until the next replacement
 		}
 	}
+}
+
+// isLiveSocket reports whether path is a socket, and not a link, on which a process may still listen.
+func isLiveSocket(ctx context.Context, path string) bool {
+	if info, err := os.Lstat(path); err != nil || info.Mode().Type() != fs.ModeSocket {
+		return false
+	}
+	conn, err := new(net.Dialer).DialContext(ctx, "unix", path)
+	if err == nil {
+		_ = conn.Close()
+	}
+	return !errors.Is(err, unix.ECONNREFUSED)
 }

@@ -2,7 +2,7 @@
 //
 // Both Envoys listen on the same addresses in each pod, and the kernel distributes new connections between them.
 // Once the newer Envoy is fully configured, the older one closes its listening sockets and serves its existing
-// connections until they are closed.
+// connections until they are closed. The registrar resets them gradually if the node may not keep that old Envoy.
 package handover
 
 import (
@@ -36,7 +36,11 @@ type Config struct {
 	Link string
 	// MigrationDir holds an empty file for each pod in which a registrar has turned migration on.
 	MigrationDir string
-	Log          *slog.Logger
+	// Node is the node's name, and Release this program's version.
+	Node, Release string
+	// CloseTime is the longest time over which an old Envoy's connections are reset.
+	CloseTime time.Duration
+	Log       *slog.Logger
 }
 
 // Manager decides when an Envoy may exit. It is safe for concurrent use.
@@ -48,12 +52,12 @@ type Manager struct {
 	link    linkState
 
 	mu sync.Mutex
-	// since records when each Envoy closed its listening sockets, by the path of its admin socket. Guarded by mu.
-	since map[string]time.Time
+	// drains has the Envoys that have closed their listening sockets, by the path of the admin socket. Guarded by mu.
+	drains map[string]*drain
 }
 
 // New returns a Manager.
-func New(cfg Config) *Manager { return &Manager{cfg: cfg, since: map[string]time.Time{}} }
+func New(cfg Config) *Manager { return &Manager{cfg: cfg, drains: map[string]*drain{}} }
 
 // Ready returns nil if the Envoy with this admin socket serves every pod, and otherwise an error that says what is
 // missing. The Envoy must have acknowledged its configuration, and each pod must have a listening socket for every
@@ -115,8 +119,7 @@ type Progress struct {
 }
 
 // Drain starts draining the Envoy with this admin socket as soon as another Envoy serves every pod, and returns the
-// progress. Call it repeatedly until nothing is left: a restarted registrar learns of a drain only from these
-// calls.
+// progress. Call it repeatedly until nothing is left.
 func (m *Manager) Drain(ctx context.Context, path string) (Progress, error) {
 	m.closing.Lock()
 	defer m.closing.Unlock()
@@ -139,10 +142,7 @@ func (m *Manager) Drain(ctx context.Context, path string) (Progress, error) {
 			return Progress{}, err
 		}
 	}
-	m.cfg.Envoys.SetDraining(path)
-	m.mu.Lock()
-	m.since[path] = time.Now()
-	m.mu.Unlock()
+	m.beginDrain(path)
 	return m.readProgress(ctx, path)
 }
 
@@ -158,8 +158,11 @@ func (m *Manager) findEnvoy(path string) (cache.Envoy, error) {
 
 // readProgress returns the progress of an Envoy that has closed its listening sockets.
 func (m *Manager) readProgress(ctx context.Context, path string) (Progress, error) {
+	p := Progress{Supervised: true}
 	m.mu.Lock()
-	p := Progress{Since: m.since[path], Supervised: true}
+	if d := m.drains[path]; d != nil {
+		p.Since = d.since
+	}
 	m.mu.Unlock()
 	var err error
 	p.Left, err = Left(ctx, path)

@@ -36,6 +36,16 @@ type Selector struct {
 	Client string
 }
 
+// Selects reports whether the selector selects a pod with this result of FindWorkload.
+func (s Selector) Selects(p model.Pod, workload string) bool {
+	return (s.Namespace == "" || s.Namespace == p.Namespace) && slices.Contains([]string{"", workload, "pod/" + p.Name}, s.Client)
+}
+
+// CompactSandboxes keeps one of each sandbox's attachments, which share their sockets. The pods must be in key order.
+func CompactSandboxes(pods []model.Pod) []model.Pod {
+	return slices.CompactFunc(pods, func(a, b model.Pod) bool { return a.Key.ContainerID == b.Key.ContainerID })
+}
+
 // List returns the connections of the selected pods.
 func (f Finder) List(s Selector) status.BypassReport {
 	return f.visitPods(s, func(string, []connection.Open) error { return nil })
@@ -70,13 +80,9 @@ func (f Finder) ResetIncoming(p model.Pod) (int, error) {
 }
 
 func (f Finder) visitPods(s Selector, visit func(netns string, found []connection.Open) error) (report status.BypassReport) {
-	// The attachments of one sandbox share their sockets.
-	for _, p := range slices.CompactFunc(f.Pods(), func(a, b model.Pod) bool { return a.Key.ContainerID == b.Key.ContainerID }) {
-		if p.Services.State != model.ServicesOn || s.Namespace != "" && s.Namespace != p.Namespace {
-			continue
-		}
-		workload := f.findWorkload(p)
-		if !slices.Contains([]string{"", workload, "pod/" + p.Name}, s.Client) {
+	for _, p := range CompactSandboxes(f.Pods()) {
+		workload := f.FindWorkload(p)
+		if p.Services.State != model.ServicesOn || !s.Selects(p, workload) {
 			continue
 		}
 		found, targets, err := f.findConnections(p, func(netip.AddrPort) bool { return true })
@@ -141,8 +147,8 @@ func (f Finder) describeTarget(p model.Pod, to netip.AddrPort) *status.Bypass {
 	return nil
 }
 
-// findWorkload returns the value of status.Bypass.Workload.
-func (f Finder) findWorkload(p model.Pod) string {
+// FindWorkload returns the value of status.Bypass.Workload.
+func (f Finder) FindWorkload(p model.Pod) string {
 	if f.LookupWorkload == nil {
 		return ""
 	}

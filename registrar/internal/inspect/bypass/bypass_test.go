@@ -45,7 +45,7 @@ func TestFindWorkload(t *testing.T) {
 		"Deployment web": "deploy/web", "StatefulSet db": "sts/db", "Job report": "", "": "", "DaemonSet a; reboot": "", "DaemonSet --all": "",
 	} {
 		f := Finder{LookupWorkload: func(_, _, _ string) (model.Workload, bool) { return model.Workload{Owner: owner}, true }}
-		if got := f.findWorkload(model.Pod{}); got != want {
+		if got := f.FindWorkload(model.Pod{}); got != want {
 			t.Errorf("%q: got %q, want %q", owner, got, want)
 		}
 	}

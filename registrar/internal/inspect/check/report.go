@@ -51,7 +51,11 @@ func NewReport(all []Result) Report {
 			r.Rest = append(r.Rest, Line{Cause: c.Found, Name: c.Name, Health: Healthy})
 		}
 		for _, n := range c.Notes {
-			r.Rest = append(r.Rest, newNoteLine(c.Name, n))
+			if c.Name == oldEnvoysID { // the user must see them before an upgrade
+				notes = append(notes, newNoteLine(c.Name, n))
+			} else {
+				r.Rest = append(r.Rest, newNoteLine(c.Name, n))
+			}
 		}
 	}
 	for _, l := range rows[Unknown] {

@@ -24,7 +24,7 @@ func checkCapacity(ctx context.Context, f ClusterFacts) *Result {
 	}
 	// All nodes are named, because each of them needs an action.
 	return reportWarnings(Finding{
-		Cause: "no room for a second data plane pod on " + strings.Join(nodes, ", "), Fix: "an upgrade preempts an application pod there unless you move one first",
+		Cause: "no room for the next data plane pod on " + strings.Join(nodes, ", "), Fix: "an upgrade preempts an application pod there unless you move one first",
 	})
 }
 

@@ -10,7 +10,7 @@ import (
 	resourcehelper "k8s.io/component-helpers/resource"
 )
 
-// FullNode is a node without room for a second data plane pod.
+// FullNode is a node without room for the next data plane pod.
 type FullNode struct {
 	Name string
 	// Lacks are the resources that do not suffice, sorted.
@@ -46,11 +46,10 @@ func (c *Cluster) FullNodes(ctx context.Context) ([]FullNode, error) {
 
 // nodeUsage holds the requests of a node's pods.
 type nodeUsage struct {
-	// dataPlane belongs to one data plane pod, and is nil if the node has none. During a rollout the
-	// node has two, of which only the one that stays counts.
+	// dataPlane belongs to the newest data plane pod, and is nil if the node has none.
 	dataPlane corev1.ResourceList
 	created   int64
-	// others is the sum of all other pods.
+	// others is the sum of all other pods, and of the terminating data plane pods, which can stay for days.
 	others corev1.ResourceList
 }
 
@@ -62,7 +61,9 @@ func (u *nodeUsage) addPod(p *corev1.Pod, isDataPlane bool) {
 		if created := p.CreationTimestamp.Unix(); u.dataPlane == nil || created > u.created {
 			u.dataPlane, u.created = requests, created
 		}
-		return
+		if p.DeletionTimestamp == nil {
+			return
+		}
 	}
 	for name, quantity := range requests {
 		quantity.Add(u.others[name])

@@ -30,6 +30,8 @@ type BypassReport struct {
 	// Pods counts the inspected pods.
 	Pods  int      `json:"pods"`
 	Found []Bypass `json:"found,omitempty"`
+	// Outdated replaces Found in the report of `reconnect --outdated`.
+	Outdated []Outdated `json:"outdated,omitempty"`
 	// Problems name the pods and nodes whose connections are missing.
 	Problems []string `json:"problems,omitempty"`
 }

@@ -37,6 +37,8 @@ type Document struct {
 	RoutesProblem string        `json:"routesProblem,omitempty"`
 	// TelemetryProblem is why logs or spans do not reach the collector, and the fix.
 	TelemetryProblem string `json:"telemetryProblem,omitempty"`
+	// OldEnvoys lists the Envoys that only keep their connections, the oldest first.
+	OldEnvoys []OldEnvoy `json:"oldEnvoys,omitempty"`
 	// Bypasses is omitted if no pod uses the mesh for Services.
 	Bypasses BypassReport `json:"bypasses,omitzero"`
 	// Unreachable lists the addresses to which the connections of this node's pods are refused.

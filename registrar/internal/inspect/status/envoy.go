@@ -44,6 +44,9 @@ func (doc Document) printEnvoys(t io.Writer) {
 			printParagraph(t, "  another Envoy has replaced it; "+doc.describeUses(e.Left))
 		}
 	}
+	for _, e := range doc.OldEnvoys {
+		printParagraph(t, e.Describe())
+	}
 }
 
 // describeUses describes what still uses a draining Envoy.

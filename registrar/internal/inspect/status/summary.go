@@ -29,8 +29,10 @@ type Summary struct {
 	Node    string    `json:"node"`
 	State   NodeState `json:"state"`
 	Version string    `json:"version,omitempty"`
-	// Envoy lists the versions of the connected Envoys. There can be two during an upgrade.
+	// Envoy lists the versions of the connected Envoys. There are several while an old Envoy has another one.
 	Envoy []string `json:"envoy,omitempty"`
+	// OldEnvoys is as in Document.
+	OldEnvoys []OldEnvoy `json:"oldEnvoys,omitempty"`
 	// ServicesPort is as in Document.
 	ServicesPort string `json:"servicesPort,omitempty"`
 	Counts
@@ -60,6 +62,7 @@ func (doc Document) Summarize() Summary {
 		}
 	}
 	slices.Sort(s.Envoy)
+	s.OldEnvoys = doc.OldEnvoys
 	return s
 }
 
@@ -153,7 +156,11 @@ func (c Cluster) Print(w io.Writer) error {
 		for i, message := range row {
 			row[i] = text.OneLine(message)
 		}
-		t.AddRow(n.Problems, row...)
+		notes := slices.Clone(n.Problems)
+		for _, e := range n.OldEnvoys {
+			notes = append(notes, e.Describe())
+		}
+		t.AddRow(notes, row...)
 	}
 	t.Print(out)
 	return out.Flush()

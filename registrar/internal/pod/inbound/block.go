@@ -76,8 +76,19 @@ func ensureTable(c conn, t table) error {
 	return t.apply(c, state)
 }
 
+// queueElements is the method SetAddElements or SetDeleteElements of a conn.
+type queueElements func(*nftables.Set, []nftables.SetElement) error
+
 // changeBlocked adds or deletes the connections' elements in one transaction.
-func changeBlocked(c conn, queue func(*nftables.Set, []nftables.SetElement) error, connections []conntrack.Tuple) error {
+func changeBlocked(c conn, queue queueElements, connections []conntrack.Tuple) error {
+	if err := queueConnections(queue, buildBlockSet, connections); err != nil {
+		return err
+	}
+	return table{name: BlockTable}.commit(c)
+}
+
+// queueConnections passes each connection's element to the set of its family.
+func queueConnections(queue queueElements, buildSet func(v4 bool) nftables.Set, connections []conntrack.Tuple) error {
 	for _, v4 := range []bool{true, false} {
 		var elements []nftables.SetElement
 		for _, t := range connections {
@@ -86,12 +97,12 @@ func changeBlocked(c conn, queue func(*nftables.Set, []nftables.SetElement) erro
 			}
 		}
 		for chunk := range slices.Chunk(elements, elementsPerMessage) {
-			if err := queue(new(buildBlockSet(v4)), chunk); err != nil {
+			if err := queue(new(buildSet(v4)), chunk); err != nil {
 				return err
 			}
 		}
 	}
-	return table{name: BlockTable}.commit(c)
+	return nil
 }
 
 // unblockClosed deletes the elements whose sockets have closed. The kernel itself resets their peers from then on.

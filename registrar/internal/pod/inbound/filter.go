@@ -77,9 +77,10 @@ func (f Filter) Verify(path string) (intact bool, err error) {
 	return intact, nil
 }
 
-// Remove deletes the filter, BlockTable and OutsideTable from the namespace at path. It succeeds if they or the namespace do not exist.
+// Remove deletes the filter, BlockTable, CutTable and OutsideTable from the namespace at path. It succeeds if they or the
+// namespace do not exist.
 func Remove(path string) error {
-	if err := removeTables(path, PodTable, BlockTable, OutsideTable); err != nil {
+	if err := removeTables(path, PodTable, BlockTable, CutTable, OutsideTable); err != nil {
 		return fmt.Errorf("remove the plaintext filter in %s: %w", path, err)
 	}
 	return nil

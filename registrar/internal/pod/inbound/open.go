@@ -53,14 +53,19 @@ func resetOrBlock(path string, connections []connection.Open) (int, error) {
 	if !errors.Is(err, connection.ErrResetUnsupported) {
 		return count, err
 	}
+	if err := blockAll(path, listSent(connections)); err != nil {
+		return 0, err
+	}
+	return len(connections), nil
+}
+
+// listSent returns the direction in which the pod sends on each connection.
+func listSent(connections []connection.Open) []conntrack.Tuple {
 	sent := make([]conntrack.Tuple, len(connections))
 	for i, c := range connections {
 		sent[i] = conntrack.Tuple{From: c.Local, To: c.Remote}
 	}
-	if err := blockAll(path, sent); err != nil {
-		return 0, err
-	}
-	return len(sent), nil
+	return sent
 }
 
 // ListOpen returns the clients that have open plaintext connections to the pod, with the number of those connections

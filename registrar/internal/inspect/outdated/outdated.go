@@ -1,0 +1,178 @@
+// Package outdated finds and resets the connections that Envoy would carry differently, or not at all, if they were opened
+// again: those of an old Envoy, and those of a pod that has left the mesh.
+package outdated
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/portolan-mesh/portolan/plugins/capture"
+	"github.com/portolan-mesh/portolan/plugins/connection"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/handover"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/bypass"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/inbound"
+)
+
+// Envoys describes the node's old Envoys. *handover.Manager implements it.
+type Envoys interface {
+	ListOld() []handover.OldEnvoy
+	ListConnections(ctx context.Context, admin string) ([]handover.Connections, error)
+}
+
+// Finder inspects this node. It is safe for concurrent use.
+type Finder struct {
+	Envoys Envoys
+	Pods   func() []model.Pod
+	// FindWorkload is bypass.Finder.FindWorkload.
+	FindWorkload func(model.Pod) string
+}
+
+// DescribeOldEnvoys returns the old Envoys, the oldest first.
+func (f Finder) DescribeOldEnvoys(ctx context.Context) (out []status.OldEnvoy) {
+	for _, e := range f.Envoys.ListOld() {
+		all, err := f.Envoys.ListConnections(ctx, e.Admin)
+		old := status.OldEnvoy{
+			Name: nameEnvoy(e), Admin: e.Admin, Release: e.Release, Since: e.Since, Problem: text.ErrorText(err),
+			IsLastAllowed: e.IsLastAllowed, IsFromPrevious: e.IsFromPrevious,
+			Closing: status.Closing{Start: e.Closing.Start, End: e.Closing.End, Reason: string(e.Closing.Reason), IsDeadline: e.Closing.Reason == handover.HasDeadline},
+		}
+		for _, c := range all {
+			if h := f.describeHolder(c); h.Connections > 0 {
+				old.Holders = append(old.Holders, h)
+			}
+		}
+		out = append(out, old)
+	}
+	return out
+}
+
+// List returns the connections of the selected pods. An empty selector includes the ingress.
+func (f Finder) List(ctx context.Context, s bypass.Selector) status.BypassReport {
+	return f.visitGroups(ctx, s, func(group) error { return nil })
+}
+
+// Reset is like List, and resets the connections.
+func (f Finder) Reset(ctx context.Context, s bypass.Selector) status.BypassReport {
+	return f.visitGroups(ctx, s, group.reset)
+}
+
+// group holds a pod's connections on one outdated path.
+type group struct {
+	handover.Connections
+
+	// oldEnvoy is a name, or empty for a pod that has left the mesh.
+	oldEnvoy string
+}
+
+func (g group) describePath() string {
+	if g.oldEnvoy == "" {
+		return "Envoy, after leaving the mesh"
+	}
+	return "old Envoy " + g.oldEnvoy
+}
+
+// reset spares the requests of a pod that has left. An old Envoy needs no such care, because it closes each HTTP connection
+// after its response.
+func (g group) reset() error {
+	if g.oldEnvoy != "" {
+		return g.ResetAll()
+	}
+	return inbound.CutBetweenRequests(g.Pod.Netns, g.Pod.Services.ListPorts(), g.Accepted, g.Dialed)
+}
+
+// visitGroups lists all groups before it visits one, because a reset can close another pod's connections.
+func (f Finder) visitGroups(ctx context.Context, s bypass.Selector, visit func(group) error) (report status.BypassReport) {
+	groups := f.listGroups(ctx, s, &report)
+	errs := make([]error, len(groups))
+	var visiting sync.WaitGroup // each may wait for a pause
+	for i, g := range groups {
+		visiting.Go(func() { errs[i] = visit(g) })
+	}
+	visiting.Wait()
+	for i, g := range groups {
+		if err := errs[i]; err != nil {
+			report.Problems = append(report.Problems, fmt.Sprintf("%s may still have outdated connections: %v", g, err))
+		} else if h := f.describeHolder(g.Connections); h.Connections > 0 {
+			report.Outdated = append(report.Outdated, status.Outdated{Holder: h, Path: g.describePath()})
+		}
+	}
+	return report
+}
+
+// listGroups adds the inspected pods and its problems to the report.
+func (f Finder) listGroups(ctx context.Context, s bypass.Selector, report *status.BypassReport) (groups []group) {
+	listed := map[uint32]bool{} // by inode, because a pod that has left can also hold an old Envoy
+	for _, e := range f.Envoys.ListOld() {
+		all, err := f.Envoys.ListConnections(ctx, e.Admin)
+		if err != nil {
+			report.Problems = append(report.Problems, fmt.Sprintf("cannot list the connections of the old Envoy %s: %v", nameEnvoy(e), err))
+		}
+		for _, c := range all {
+			if s == (bypass.Selector{}) || c.Pod != nil && s.Selects(*c.Pod, f.FindWorkload(*c.Pod)) {
+				groups = append(groups, group{c, nameEnvoy(e)})
+			}
+			for _, o := range c.Accepted {
+				listed[o.Inode()] = true
+			}
+		}
+	}
+	for _, p := range bypass.CompactSandboxes(f.Pods()) {
+		if !s.Selects(p, f.FindWorkload(p)) {
+			continue
+		}
+		c, err := listLeftBehind(p, listed)
+		if err != nil {
+			report.Problems = append(report.Problems, fmt.Sprintf("%s may have outdated connections: %v", c, err))
+			continue
+		}
+		report.Pods++
+		groups = append(groups, group{Connections: c})
+	}
+	return groups
+}
+
+// listLeftBehind returns the connections to and from Services and pod IPs that Envoy still carries for a pod without the label.
+// Calls to mesh hostnames do not depend on the label, so it omits them, and their hops from the pod's own address.
+func listLeftBehind(p model.Pod, omitted map[uint32]bool) (handover.Connections, error) {
+	c := handover.Connections{Pod: &p}
+	if p.Services.State != model.ServicesStandby {
+		return c, nil
+	}
+	open, err := connection.List(p.Netns)
+	if errors.Is(err, fs.ErrNotExist) {
+		return c, nil
+	}
+	for _, o := range open {
+		staysInPod := o.Remote.Addr().IsLoopback() || slices.Contains(p.Addresses, o.Remote.Addr())
+		switch {
+		case o.Inode() == 0 || omitted[o.Inode()]:
+		case o.HasListener && slices.Contains(p.Services.ListPorts(), o.Local.Port()):
+			c.Accepted = append(c.Accepted, o)
+		case o.HasMark(capture.SourceMark) || o.HasMark(capture.Mark) && !staysInPod:
+			c.Dialed = append(c.Dialed, o)
+		}
+	}
+	return c, err
+}
+
+func (f Finder) describeHolder(c handover.Connections) status.Holder {
+	h := status.Holder{Connections: len(c.ListStreams())}
+	if c.Pod != nil {
+		h.Namespace, h.Pod, h.Workload = c.Pod.Namespace, c.Pod.Name, f.FindWorkload(*c.Pod)
+	}
+	return h
+}
+
+// nameEnvoy returns the name of the admin socket, which in a cluster is the name of the data plane pod.
+func nameEnvoy(e handover.OldEnvoy) string {
+	return strings.TrimSuffix(filepath.Base(e.Admin), ".sock")
+}
