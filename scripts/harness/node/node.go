@@ -276,15 +276,12 @@ func (n *Node) SetWorkers(workers int) { n.options.Workers = workers }
 // SurgeEnvoy starts a second Envoy, and returns when it serves every pod. From then on n.Envoy is the new Envoy.
 // The returned function drains and stops the old Envoy.
 func (n *Node) SurgeEnvoy(ctx context.Context) (retire func(context.Context) error, err error) {
-	name := n.nextName("envoy")
-	old, next := n.Envoy, n.newProcess(name, n.envoyArgs(name), nil)
-	if err := n.startEnvoy(ctx, next, n.AdminPath(next)); err != nil {
+	old := n.Envoy
+	next, err := n.StartNextEnvoy(ctx)
+	if err != nil {
 		return nil, err
 	}
-	err = awaitStartup(ctx, "the new Envoy", func(ctx context.Context) error {
-		_, err := runCommand(ctx, n.Binary("registrar"), "envoy", "ready", "--admin-path", n.AdminPath(next))
-		return err
-	}, next)
+	err = awaitStartup(ctx, "the new Envoy", func(ctx context.Context) error { return n.CheckEnvoyReady(ctx, next) }, next)
 	if err != nil {
 		return nil, errors.Join(err, next.Stop(ctx))
 	}
@@ -293,6 +290,19 @@ func (n *Node) SurgeEnvoy(ctx context.Context) (retire func(context.Context) err
 		_, err := n.DrainEnvoy(ctx, old)
 		return errors.Join(err, old.Stop(ctx))
 	}, nil
+}
+
+// StartNextEnvoy starts another Envoy beside Node.Envoy, and does not wait for it.
+func (n *Node) StartNextEnvoy(ctx context.Context) (*Process, error) {
+	name := n.nextName("envoy")
+	next := n.newProcess(name, n.envoyArgs(name), nil)
+	return next, n.startEnvoy(ctx, next, n.AdminPath(next))
+}
+
+// CheckEnvoyReady runs `registrar envoy ready` once. The error contains the reason why the Envoy is not ready.
+func (n *Node) CheckEnvoyReady(ctx context.Context, envoy *Process) error {
+	_, err := runCommand(ctx, n.Binary("registrar"), "envoy", "ready", "--admin-path", n.AdminPath(envoy))
+	return err
 }
 
 // DrainEnvoy runs `registrar envoy drain` for an Envoy that is being replaced, and returns its output.

@@ -14,11 +14,16 @@ import (
 
 // EnvoyAdmin gets a path of Envoy's admin interface, such as "/config_dump".
 func (n *Node) EnvoyAdmin(ctx context.Context, path string) (string, error) {
+	return QueryEnvoy(ctx, adminPath, path)
+}
+
+// QueryEnvoy is like Node.EnvoyAdmin for the Envoy with this admin socket.
+func QueryEnvoy(ctx context.Context, socket, path string) (string, error) {
 	client := &http.Client{Transport: &http.Transport{
 		DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			var dialer net.Dialer
-			return dialer.DialContext(ctx, "unix", adminPath)
+			return dialer.DialContext(ctx, "unix", socket)
 		},
 	}}
 	return getBody(ctx, client, "http://envoy"+path)

@@ -14,14 +14,10 @@ import (
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/nodetest"
-	"github.com/portolan-mesh/portolan/scripts/harness/repo"
 )
 
-const (
-	changedListeners = "scripts/test/upgrade/testdata/changed-listeners.txt"
-	// announcement is how the release notes say that the listeners change.
-	announcement = "Long-lived connections close once"
-)
+// otherRelease is the build with the changes of testdata/listeners.txt.
+const otherRelease = "listeners"
 
 // exportingPeers makes a node open each kind of ingress listener.
 const exportingPeers = `ingress: [203.0.113.20:15443]
@@ -39,63 +35,66 @@ peers:
   - {service: exported.shop, ports: [5432], cleartext: true, cleartextPort: 15432}
 `
 
-// Envoy closes the connections of a listener that changes. Each field that an upgrade from the latest release changes must
-// therefore be in changedListeners, and the release notes must announce the result. The test omits only the listener for
-// mirrored requests, which has no connection from an application.
-func TestListenersOfLatestRelease(t *testing.T) {
-	latest := repo.LatestRelease()
-	changes := map[string]bool{}
-	for servicesPort, kinds := range map[string][]string{"target": {"services-marked", "relay|http", "relay|tcp"}, "15009": {"services-in"}} {
-		t.Run(servicesPort, func(t *testing.T) {
-			c := startAllListeners(t, latest, servicesPort, kinds)
-			before := c.dumpListeners(t)
-			c.replaceRegistrar(t, today)
-			addChanges(changes, before, c.dumpListeners(t))
-			// If Envoy is upgraded first, the new registrar changes the old listeners to this form.
-			must(t, c.Envoy.Stop(t.Context()))
-			must(t, c.StartEnvoy(t.Context()))
+// An upgrade and a rollback change no listener of a running Envoy, and remove no cluster that one could name. A listener whose
+// inputs have changed in between is replaced. The test omits only the listener for mirrored requests.
+func TestListenersOverRelease(t *testing.T) {
+	for _, tt := range []struct {
+		from, to, servicesPort string
+		kinds                  []string
+	}{
+		{today, otherRelease, "target", []string{"services-marked", "relay|http", "relay|tcp"}},
+		{otherRelease, today, "15009", []string{"services-in"}},
+	} {
+		t.Run(tt.servicesPort, func(t *testing.T) {
+			config := filepath.Join(createCA(t), "federation.yaml")
+			c := startAllListeners(t, tt.from, config, tt.servicesPort, tt.kinds)
+			before, clusters := c.dumpListeners(t), c.listClusters(t)
+			c.replaceRegistrar(t, tt.to)
+			c.checkChangedListeners(t, before)
+			if after := c.listClusters(t); slices.ContainsFunc(clusters, func(name string) bool { return !slices.Contains(after, name) }) {
+				t.Errorf("Envoy had the clusters %q, and has only %q", clusters, after)
+			}
+
+			must(t, c.Registrar.Stop(t.Context()))
+			writeFile(t, config, strings.Replace(exportingPeers, "198.51.100.0/24", "198.51.100.0/25", 1))
+			must(t, c.StartRegistrar(t.Context()))
 			must(t, c.WaitReady(t.Context()))
-			addChanges(changes, before, c.dumpListeners(t))
+			c.checkChangedListeners(t, before, "ingress|15432", "ingress|15480")
 		})
 	}
-	var listed []string
-	for line := range strings.Lines(readFile(t, repo.Path(changedListeners))) {
-		if line = strings.TrimSpace(line); line != "" && !strings.HasPrefix(line, "#") {
-			listed = append(listed, line)
-		}
-	}
-	version := findVersion(t, latest)
-	if missing := slices.DeleteFunc(slices.Sorted(maps.Keys(changes)), func(line string) bool { return slices.Contains(listed, line) }); len(missing) > 0 {
-		t.Errorf("the listeners differ from %s, so an upgrade closes their connections. If that is intended, add these lines to %s:\n%s",
-			version, changedListeners, strings.Join(missing, "\n"))
-	}
-	if stale := slices.DeleteFunc(listed, func(line string) bool { return changes[line] }); len(stale) > 0 {
-		t.Errorf("these fields do not differ from %s. Remove their lines from %s:\n%s", version, changedListeners, strings.Join(stale, "\n"))
-	}
-	const heading = "## Disruptions"
-	intro, notes, _ := strings.Cut(readFile(t, repo.Path("docs/releases/unreleased.md")), heading+"\n")
-	if want := "changes since " + version; !strings.Contains(intro, want) {
-		t.Errorf("docs/releases/unreleased.md does not begin with the %q. Move the notes of the latest release to their own page", want)
-	}
-	if notes, _, _ = strings.Cut(notes, "\n## "); len(changes) > 0 && !strings.Contains(notes, announcement) {
-		t.Errorf("the listeners differ from %s. In docs/releases/unreleased.md, write %q under %q", version, announcement, heading)
-	}
 }
 
-// addChanges adds a line of changedListeners for each difference between two results of dumpListeners.
-func addChanges(changes map[string]bool, before, after map[string]any) {
-	for name, listener := range before {
-		for _, field := range listDifferences(listener, after[name], "removed") {
-			changes[classifyListener(name)+" "+field] = true
-		}
-	}
-}
-
-// startAllListeners starts a node of a release, with a pod for each shape of listener. kindsOfPort are the
-// kinds of listeners that depend on the value of services.port.
-func startAllListeners(t *testing.T, release, servicesPort string, kindsOfPort []string) *cluster {
+// checkChangedListeners fails unless exactly these listeners differ from an earlier result of dumpListeners.
+func (c *cluster) checkChangedListeners(t *testing.T, before map[string]any, want ...string) {
 	t.Helper()
-	c, config := linkPrograms(t, release), filepath.Join(createCA(t), "federation.yaml")
+	if got := listChangedListeners(before, c.dumpListeners(t)); !slices.Equal(got, want) {
+		t.Errorf("the listeners %q have changed, want %q", got, want)
+	}
+}
+
+// listChangedListeners compares two results of dumpListeners, and returns sorted names.
+func listChangedListeners(before, after map[string]any) []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(before)), func(name string) bool { return reflect.DeepEqual(before[name], after[name]) })
+}
+
+// listClusters returns the names of Envoy's clusters, except those of the pod that dumpListeners adds.
+func (c *cluster) listClusters(t *testing.T) (names []string) {
+	t.Helper()
+	page, err := c.EnvoyAdmin(t.Context(), "/clusters")
+	must(t, err)
+	for line := range strings.Lines(page) {
+		if name, _, ok := strings.Cut(line, "::added_via_api::"); ok && !strings.Contains(name, "/sa/last") {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// startAllListeners starts a node of a release, with a pod for each shape of listener. It writes the file config.
+// kindsOfPort are the kinds of listeners that depend on the value of services.port.
+func startAllListeners(t *testing.T, release, config, servicesPort string, kindsOfPort []string) *cluster {
+	t.Helper()
+	c := linkPrograms(t, release)
 	writeFile(t, config, exportingPeers)
 	c.Node = nodetest.Start(t, node.Options{Bin: c.bin, RegistrarFlags: []string{"--services-port=" + servicesPort, "--federation=" + config}})
 	for name, annotations := range map[string]map[string]string{
@@ -134,7 +133,7 @@ func (c *cluster) dumpListeners(t *testing.T) map[string]any {
 	// ADD returns when Envoy has acknowledged this pod's listeners, and therefore all earlier listeners too.
 	last := nodetest.AddPod(t, c.Node, node.PodSpec{Name: "last", Annotations: map[string]string{annotation.KeyPorts: "none"}})
 	must(t, last.Delete(t.Context()))
-	page, err := c.EnvoyAdmin(t.Context(), "/config_dump?resource=dynamic_listeners")
+	page, err := node.QueryEnvoy(t.Context(), c.AdminPath(c.Envoy), "/config_dump?resource=dynamic_listeners")
 	must(t, err)
 	var dump struct {
 		Configs []struct {
@@ -150,7 +149,7 @@ func (c *cluster) dumpListeners(t *testing.T) map[string]any {
 		switch {
 		case l.Error != nil:
 			t.Fatalf("Envoy has rejected the listener %s: %v", l.Name, l.Error)
-		case strings.Contains(l.Name, last.ContainerID):
+		case strings.Contains(l.Name, last.ContainerID), l.Name == "series": // the latter has no connections
 		case l.Warming.Listener != nil:
 			listeners[l.Name] = l.Warming.Listener
 		case l.Active.Listener != nil:
@@ -158,43 +157,4 @@ func (c *cluster) dumpListeners(t *testing.T) map[string]any {
 		}
 	}
 	return listeners
-}
-
-// listDifferences names the differences between two JSON values that are in a field. Each name is a field of the
-// innermost message that has a type URL, such as "TcpProxy.idle_timeout", so that one change in the code needs few names.
-func listDifferences(before, after any, field string) (fields []string) {
-	oldList, _ := before.([]any)
-	newList, _ := after.([]any)
-	oldObject, _ := before.(map[string]any)
-	newObject, _ := after.(map[string]any)
-	switch {
-	case reflect.DeepEqual(before, after):
-	case oldList != nil && len(oldList) == len(newList):
-		for i := range oldList {
-			fields = append(fields, listDifferences(oldList[i], newList[i], field)...)
-		}
-	case oldObject != nil && newObject != nil && oldObject["@type"] == newObject["@type"]:
-		all := maps.Clone(oldObject)
-		maps.Copy(all, newObject)
-		for key := range all {
-			if url, ok := oldObject["@type"].(string); ok {
-				field = url[strings.LastIndex(url, ".")+1:] + "." + key
-			}
-			fields = append(fields, listDifferences(oldObject[key], newObject[key], field)...)
-		}
-	default:
-		return []string{field}
-	}
-	return fields
-}
-
-// findVersion returns the version under which docs/operate/upgrade.md lists a release's commit.
-func findVersion(t *testing.T, release string) string {
-	t.Helper()
-	commit := readFile(t, repo.Path("testdata/"+release+"/commit"))[:7]
-	row := regexp.MustCompile(`\| (v[\d.]+) \| ` + commit).FindStringSubmatch(readFile(t, repo.Path("docs/operate/upgrade.md")))
-	if row == nil {
-		t.Fatalf("the table in docs/operate/upgrade.md has no release with the commit %s", commit)
-	}
-	return row[1]
 }

@@ -38,8 +38,8 @@ type streamNode struct {
 	*cluster
 	streamCaller
 
-	server *node.Pod
-	held   *streamtest.Server
+	server         *node.Pod
+	held, heldHTTP *streamtest.Server
 }
 
 func startStreamNode(t *testing.T, release string) *streamNode {
@@ -51,9 +51,9 @@ func startStreamNode(t *testing.T, release string) *streamNode {
 			Name: name, Annotations: map[string]string{annotation.KeyService: name, annotation.KeyPorts: ports, annotation.KeyServices: "true"},
 		})
 	}
-	n.client, n.server = addPod("client", upgradedPort), addPod("payments", streamPorts)
+	n.client, n.server = addPod("client", upgradedPort), addPod("payments", streamPorts+","+strconv.Itoa(heldHTTPPort))
 	serveStreams(t, n.server.Netns)
-	n.held = streamtest.Listen(t, n.server.Netns, heldPort)
+	n.held, n.heldHTTP = streamtest.Listen(t, n.server.Netns, heldPort), streamtest.Listen(t, n.server.Netns, heldHTTPPort)
 	must(t, n.WaitHealthy(t.Context(), "default/payments", heldPort, 1))
 	nodetest.AwaitCaptured(t, n.client, n.server)
 	raw, upgraded := net.JoinHostPort(n.server.IP().String(), rawPort), net.JoinHostPort(n.server.IP().String(), upgradedPort)

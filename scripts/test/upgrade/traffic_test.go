@@ -22,11 +22,12 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
-// The ports of serveStreams, and a port whose connections a test accepts itself.
+// The ports of serveStreams, and the ports whose connections a test accepts itself.
 const (
 	upgradedPort = "8080"
 	rawPort      = "5432"
 	heldPort     = 6000
+	heldHTTPPort = 6001
 	streamPorts  = "8080,5432=tcp,6000=tcp"
 )
 

@@ -137,4 +137,5 @@ func (c *changing) Envoys() []cache.Envoy {
 	return nil
 }
 
+func (*changing) SetLeaving(string)  {}
 func (*changing) SetDraining(string) {}

@@ -8,7 +8,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
 )
 
-// Another version of the registrar can give a listener other socket options. Envoy then replaces the listener's sockets,
+// The listeners of v0.6.0 have other socket options, and no inputs by which Envoy could keep them. Envoy replaces their sockets,
 // which resets the handshakes in progress unless the kernel migrates them. A call to a pod IP would fail, because it has no
 // second attempt. A call to a mesh hostname can fail too, because all of the node's listeners are replaced together.
 

@@ -23,6 +23,7 @@ import (
 // Envoys are the connected Envoys of this node. *cache.Cache implements it.
 type Envoys interface {
 	Envoys() []cache.Envoy
+	SetLeaving(path string)
 	SetDraining(path string)
 }
 
@@ -135,6 +136,7 @@ func (m *Manager) Drain(ctx context.Context, path string) (Progress, error) {
 		return Progress{}, err
 	}
 	if open > 0 { // otherwise an earlier registrar has done this
+		m.cfg.Envoys.SetLeaving(path)
 		if err := m.checkSuccessor(ctx, path); err != nil {
 			return Progress{Waiting: err.Error()}, nil
 		}

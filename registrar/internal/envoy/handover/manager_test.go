@@ -19,6 +19,7 @@ import (
 type connected []cache.Envoy
 
 func (c connected) Envoys() []cache.Envoy { return c }
+func (c connected) SetLeaving(string)     {}
 func (c connected) SetDraining(string)    {}
 
 // serveAdmin starts the admin interface of an Envoy with two threads, and returns its socket.

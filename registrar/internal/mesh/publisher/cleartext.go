@@ -79,16 +79,16 @@ func (t *exportTable) setCleartext(b *batch.Batch) {
 	}
 	t.cleartext = slices.Sorted(maps.Keys(listeners))
 	for _, number := range t.cleartext {
-		built, err := t.buildCleartext(number, listeners[number])
+		built, inputs, err := t.buildCleartext(number, listeners[number])
 		if err != nil {
 			t.log.Error("cannot build a cleartext ingress listener; Envoy keeps the previous version", "port", number, "error", err)
 			continue
 		}
-		b.Put(cache.Listener, built.GetName(), built)
+		b.PutListener(built, inputs)
 	}
 }
 
-func (t *exportTable) buildCleartext(number uint16, l *cleartextListener) (*listenerv3.Listener, error) {
+func (t *exportTable) buildCleartext(number uint16, l *cleartextListener) (built *listenerv3.Listener, inputs resource.Inputs, err error) {
 	c := resource.CleartextIngress{Identity: t.identity, Callers: l.callers}
 	for _, a := range t.addresses {
 		if at := netip.AddrPortFrom(a.Addr(), number); !slices.Contains(c.Addresses, at) {
@@ -96,9 +96,11 @@ func (t *exportTable) buildCleartext(number uint16, l *cleartextListener) (*list
 		}
 	}
 	if l.cluster == "" {
-		return resource.CleartextHTTP(c)
+		built, err = resource.CleartextHTTP(c)
+	} else {
+		built, err = resource.CleartextTCP(c, l.cluster)
 	}
-	return resource.CleartextTCP(c, l.cluster)
+	return built, c.DescribeInputs(l.cluster), err
 }
 
 // cleartextHost returns the virtual host for an HTTP port at this ingress port. It matches the port's hostname,

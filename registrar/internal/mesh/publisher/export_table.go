@@ -270,10 +270,11 @@ func (t *exportTable) setIngress(b *batch.Batch) {
 		b.Delete(cache.Key{Kind: cache.Listener, Name: resource.IngressName})
 		return
 	}
-	l, err := resource.Ingress(resource.IngressParams{Addresses: t.addresses, ServerNames: names})
+	params := resource.IngressParams{Addresses: t.addresses, ServerNames: names}
+	l, err := resource.Ingress(params)
 	if err != nil {
 		t.log.Error("cannot build the ingress listener; Envoy keeps the previous version", "error", err)
 		return
 	}
-	b.Put(cache.Listener, l.GetName(), l)
+	b.PutListener(l, params.DescribeInputs())
 }

@@ -14,13 +14,13 @@ import (
 )
 
 // setPodListener adds one of a pod's listeners to the batch.
-func setPodListener(b *batch.Batch, pod model.Pod, l *listenerv3.Listener) {
+func setPodListener(b *batch.Batch, pod model.Pod, rp resource.Pod, l *listenerv3.Listener) {
 	if l.GetTrafficDirection() == corev3.TrafficDirection_INBOUND && pod.Access.Unknown {
 		// Without its filters, the listener would keep a starting Envoy from opening any other listener. After a
 		// timeout it would open and fail calls that the previous Envoy can serve.
 		b.Withhold = append(b.Withhold, l.GetName())
 	}
-	b.Put(cache.Listener, l.GetName(), l)
+	b.PutListener(l, rp.DescribeInputs(l.GetName()))
 }
 
 // setAccessFilters is like putAccessFilters, for a pod whose rule or chains may have changed. It also adds

@@ -25,9 +25,9 @@ func (r *Result) Acknowledged() bool { return !r.Disconnected && len(r.Rejection
 // shows that the cluster is active.
 //
 // WildcardCluster and Listener keys are awaited on every Envoy's ADS stream, subscribed or not. Other keys are
-// awaited only on streams that subscribe to them. Await ignores clients that are not Envoys of this node, an
-// Envoy that is behind (see Envoy), and a draining Envoy's listeners and secrets. If no Envoy is connected, or
-// the last one disconnects, the result is Disconnected.
+// awaited only on streams that subscribe to them. Await ignores clients that are not Envoys of this node, and an
+// Envoy that is behind (see Envoy). It ignores a draining Envoy's listeners, secrets and rejections, and that whole Envoy
+// while it lags by two seconds. If no Envoy is connected, or the last one disconnects, the result is Disconnected.
 //
 // fn runs on a goroutine owned by the cache, which runs callbacks sequentially. It may call the cache. After
 // cancel returns, fn is no longer started, though it may still be running.
@@ -35,7 +35,7 @@ func (c *Cache) Await(keys []Key, fn func(Result)) (cancel func()) {
 	return c.startAwait(keys, false, fn)
 }
 
-// AwaitSubscribed is like Await, but also waits until every Envoy subscribes to all keys, on its ADS stream or,
+// AwaitSubscribed is like Await, but also waits until every Envoy that is not draining subscribes to all keys, on its ADS stream or,
 // for an OnDemandCluster, on its on-demand stream. Use it for resources that Envoy requests by itself a moment
 // later, such as the secrets of a listener that it just acknowledged. It stops waiting for a key that is
 // removed in the meantime.
@@ -238,9 +238,14 @@ func (cl *client) stateLocked(t target, must bool) (state, *Rejection) {
 	if cl.unresponsiveLocked() || !cl.isLocalEnvoyLocked() || cl.behindLocked() {
 		return unsubscribed, nil
 	}
-	if cl.draining && (t.key.Kind == Listener || t.key.Kind == Secret) {
-		return unsubscribed, nil
+	if cl.draining {
+		return cl.drainingStateLocked(t), nil
 	}
+	return cl.subscribedStateLocked(t, must)
+}
+
+// subscribedStateLocked implements stateLocked for a client that awaits do not ignore.
+func (cl *client) subscribedStateLocked(t target, must bool) (state, *Rejection) {
 	sub := cl.subs[t.key.Kind]
 	if sub == nil || !sub.started {
 		if must || t.key.Kind.isComplete() || cl.service == ADS && !cl.answered {

@@ -32,6 +32,8 @@ type Config struct {
 	// Admin returns the admin socket path from an Envoy's node message, or "" if the message has none. The path
 	// is unique among the node's Envoys. If Admin is nil, no paths are known.
 	Admin func(*corev3.Node) string
+	// Release is the version of this registrar.
+	Release string
 	// ReadRelease returns Envoy.Release from an Envoy's node message. If it is nil, no releases are known.
 	ReadRelease func(*corev3.Node) string
 	// Adapt, if it is not nil, changes each message of Cache.NewResource for this node.
@@ -111,7 +113,7 @@ func New(cfg Config) *Cache {
 		omitModule:  cfg.OmitModule,
 		hasModule:   cfg.HasModule,
 		store:       resources,
-		clients:     newClientSet(resources, cfg.Clock, cfg.NodeID),
+		clients:     newClientSet(resources, cfg.Clock, cfg.NodeID, cfg.Release),
 		streams:     make(map[uint64]*Stream),
 		reporter:    reporter{log: cfg.Logger, logs: callbackQueue{limit: maxLogs}},
 	}

@@ -29,6 +29,8 @@ type client struct {
 	release string
 	// draining is true if the Envoy no longer opens listeners. See SetDraining.
 	draining bool
+	// isLeaving is true after SetLeaving.
+	isLeaving bool
 	// answered is true once the client has acknowledged or rejected a response.
 	answered bool
 	node     *corev3.Node
@@ -46,6 +48,7 @@ func (cl *client) identify(node *corev3.Node, admin, release string) {
 		cl.peer = admin
 	}
 	cl.set.pairing++
+	cl.inheritDrainingLocked()
 }
 
 func (cl *client) subscriptionLocked(kind Kind) *subscription {

@@ -4,17 +4,17 @@ package cache
 type clientSet struct {
 	store *store
 	clock Clock
-	// nodeID is Config.NodeID.
-	nodeID    string
-	byService [numServices]map[*client]struct{}
+	// nodeID and release are as in Config.
+	nodeID, release string
+	byService       [numServices]map[*client]struct{}
 	// lastID is the number of the newest stream.
 	lastID uint64
 	// pairing changes whenever a stream opens, is identified or closes.
 	pairing uint64
 }
 
-func newClientSet(resources *store, clock Clock, nodeID string) *clientSet {
-	cs := &clientSet{store: resources, clock: clock, nodeID: nodeID}
+func newClientSet(resources *store, clock Clock, nodeID, release string) *clientSet {
+	cs := &clientSet{store: resources, clock: clock, nodeID: nodeID, release: release}
 	for s := range numServices {
 		cs.byService[s] = make(map[*client]struct{})
 	}

@@ -23,6 +23,8 @@
 //   - Whenever a cluster is sent, its load assignment is sent after it, changed or not. See AssignmentNames.
 //   - A starting Envoy receives the on-demand clusters in use on the node before its listeners.
 //   - A listener in Batch.Withhold is neither sent nor removed, and delays no other listener.
+//   - An Envoy keeps a listener of another release until the listener's inputs change. A new Envoy of another release
+//     receives no listeners while another Envoy serves the node.
 //   - No response is sent before Release.
 //
 // The types form layers, and each layer uses only the layers below it:

@@ -22,6 +22,8 @@ type entry struct {
 	handOver bool
 	// withheld is true if the key was in Batch.Withhold when it was last set.
 	withheld bool
+	// isRevised is true if the content of this listener has changed although its inputs have not.
+	isRevised bool
 	// onDemand is the on-demand cluster of the same name if this wildcard cluster is its alias. See
 	// handover.go.
 	onDemand *entry

@@ -20,9 +20,11 @@ type Envoy struct {
 	// Missing is a human-readable description of the clusters, listeners, routes, secrets or filters that it has
 	// not acknowledged. It is empty if everything is acknowledged.
 	Missing string
-	// Behind is true if it has rejected part of its configuration while another Envoy has rejected nothing.
-	// Awaits then ignore it, and it receives no listeners until it has accepted everything else.
+	// Behind is true if it has rejected part of its configuration while another Envoy has rejected nothing, or if it
+	// waits for a registrar of its own release. It then receives no listeners, and awaits ignore it.
 	Behind bool
+	// Kept counts the listeners that it keeps from another release, and that this registrar would build differently.
+	Kept int
 }
 
 // Envoys returns the connected Envoys of this node, in the order in which they connected.
@@ -32,7 +34,10 @@ func (c *Cache) Envoys() []Envoy {
 	var out []Envoy
 	for _, cl := range slices.SortedFunc(maps.Keys(c.clients.byService[ADS]), func(a, b *client) int { return cmp.Compare(a.id, b.id) }) {
 		if cl.node != nil && cl.isLocalEnvoyLocked() {
-			out = append(out, Envoy{Admin: cl.admin, Release: cl.release, Draining: cl.draining, Missing: cl.missingLocked(), Behind: cl.behindLocked()})
+			out = append(out, Envoy{
+				Admin: cl.admin, Release: cl.release, Draining: cl.draining, Missing: cl.missingLocked(), Behind: cl.behindLocked(),
+				Kept: cl.subs[Listener].countKept(),
+			})
 		}
 	}
 	return out
@@ -67,25 +72,12 @@ func (c *Cache) ListNodes() (out []*corev3.Node) {
 	return out
 }
 
-// SetDraining records that the Envoy with this admin socket no longer opens listeners and only serves its
-// existing connections. Await then stops waiting for it to acknowledge new listeners and their secrets. The
-// mark lasts until the Envoy reconnects.
-func (c *Cache) SetDraining(admin string) {
-	c.mu.Lock()
-	defer c.flushAndUnlock()
-	for _, clients := range c.clients.byService {
-		for cl := range clients {
-			if cl.admin == admin && !cl.draining {
-				cl.draining = true
-				c.store.recheckBehindLocked()
-			}
-		}
-	}
-}
-
 // behindLocked computes Envoy.Behind. An Envoy that may have listeners is never behind. It serves traffic, so
 // the publisher's steps that keep requests on the right port must wait for it.
 func (cl *client) behindLocked() bool {
+	if cl.awaitsReleaseLocked() {
+		return true
+	}
 	if cl.mayServeLocked() || !cl.rejectingLocked() {
 		return false
 	}
@@ -127,6 +119,9 @@ func (cl *client) anyLocked(is func(*subscription) bool) bool {
 func (cl *client) missingLocked() string {
 	if cl.store.held {
 		return "the registrar has not loaded its state yet"
+	}
+	if cl.awaitsReleaseLocked() {
+		return cl.describeRelease()
 	}
 	for _, kind := range []Kind{WildcardCluster, Listener, Route, Secret, Extension} {
 		sub := cl.subs[kind]

@@ -24,7 +24,7 @@ type Resource struct {
 	// Name is the xDS resource name, byte for byte as clients ask for it.
 	Name string
 	// Version is a hash of Body's bytes: the same content has the same version
-	// in every process.
+	// in every process. Cache.NewListener appends further hashes.
 	Version string
 	// Body is the serialized message.
 	Body *anypb.Any

@@ -67,6 +67,9 @@ func (s *sender) flushLocked() {
 			s.sendLocked(sub) // removals wait for listeners and routes, which were sent after them
 		}
 	}
+	if s.client.draining {
+		s.watchLagLocked()
+	}
 }
 
 // checkAtLocked schedules another check of the gates no later than at.
@@ -81,6 +84,9 @@ func (s *sender) checkAtLocked(at time.Time) {
 func (s *sender) sendLocked(sub *subscription) {
 	if sub.out == nil || sub.flight != nil || len(sub.out) == cap(sub.out) {
 		return
+	}
+	if sub.kind == Listener && s.client.awaitsReleaseLocked() {
+		return // even an empty response would end the wait
 	}
 	s.retryEarlyLocked(sub)
 	// Retry groups and new changes take turns.
@@ -158,8 +164,10 @@ func (s *sender) chooseAction(sub *subscription, v *view, g *gate) decision {
 		return hold // what depends on the cluster's removal waits as well
 	case want == versionUnknown:
 		return wait
+	case sub.kind == Listener && s.client.draining && want != versionGone:
+		return settle // Envoy would ignore it
 	case v.forced:
-	case want == v.sent, want == v.rejected:
+	case want == v.sent, want == v.rejected, v.isKept():
 		return settle
 	case want == versionGone && v.sent == versionUnknown:
 		return settle

@@ -50,6 +50,9 @@ func (s *store) setLocked(key Key, r *Resource) {
 	if e.wire != nil && e.wire.GetVersion() == r.Version && !wasWithheld {
 		return // unchanged, or the real resource equals the placeholder
 	}
+	if was := e.wire.GetVersion(); !s.held && was != r.Version && haveSameInputs(was, r.Version) {
+		e.isRevised = true
+	}
 	e.wire = &discoveryv3.Resource{Name: r.Name, Version: r.Version, Resource: r.Body}
 	s.changedLocked(e)
 }

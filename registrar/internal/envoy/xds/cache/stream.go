@@ -64,12 +64,12 @@ func (c *Cache) Open(p StreamParams) *Stream {
 }
 
 // scheduleAckCheckLocked rechecks all awaits after firstAckTimeout, so that they stop waiting for a client that
-// turned out to be unresponsive.
+// turned out to be unresponsive. An Envoy that has waited for another to reconnect then gets its listeners.
 func (c *Cache) scheduleAckCheckLocked() {
 	c.clock.AfterFunc(firstAckTimeout, func() {
 		c.mu.Lock()
 		defer c.flushAndUnlock()
-		c.store.waits.recheckAll()
+		c.store.recheckBehindLocked()
 	})
 }
 

@@ -4,9 +4,11 @@ package batch
 import (
 	"log/slog"
 
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 )
 
 // Batch builds one cache.Batch.
@@ -23,6 +25,8 @@ type Batch struct {
 type put struct {
 	key cache.Key
 	msg proto.Message
+	// inputs is set only by PutListener.
+	inputs resource.Inputs
 }
 
 // New returns an empty batch.
@@ -32,7 +36,19 @@ func New(log *slog.Logger) *Batch {
 
 // Put adds or replaces a resource. The batch owns msg from then on.
 func (b *Batch) Put(kind cache.Kind, name string, msg proto.Message) {
-	b.puts = append(b.puts, put{cache.Key{Kind: kind, Name: name}, msg})
+	b.puts = append(b.puts, put{key: cache.Key{Kind: kind, Name: name}, msg: msg})
+}
+
+// PutListener is like Put for a listener that a running Envoy keeps through an upgrade, as long as its inputs stay the same.
+func (b *Batch) PutListener(l *listenerv3.Listener, inputs resource.Inputs) {
+	b.puts = append(b.puts, put{key: cache.Key{Kind: cache.Listener, Name: l.GetName()}, msg: l, inputs: inputs})
+}
+
+func (p put) serialize(c *cache.Cache) (cache.Resource, error) {
+	if p.inputs != "" {
+		return c.NewListener(p.key.Name, p.msg, string(p.inputs))
+	}
+	return c.NewResource(p.key.Name, p.msg)
 }
 
 // Delete removes resources. A Put of the same key in the same batch takes precedence.
@@ -41,7 +57,7 @@ func (b *Batch) Delete(keys ...cache.Key) { b.Remove = append(b.Remove, keys...)
 // ApplyTo applies the changes and then the evictions.
 func (b *Batch) ApplyTo(c *cache.Cache) {
 	for _, p := range b.puts {
-		r, err := c.NewResource(p.key.Name, p.msg)
+		r, err := p.serialize(c)
 		if err != nil { // a bug in a builder
 			b.log.Error("cannot serialize a resource; Envoy keeps the previous version", "kind", p.key.Kind.String(), "name", p.key.Name, "error", err)
 			continue
