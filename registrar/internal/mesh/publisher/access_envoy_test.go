@@ -43,9 +43,9 @@ type ruleNode struct {
 	chain, key []byte
 	pod        model.Pod
 	caller     *wiretest.Pod
-	// health is the ports of the pod's record at the next start of the registrar.
-	health string
-	budget *rulebudget.Budget
+	// exportedPorts limits the export to mesh-b, unless it is empty.
+	exportedPorts []uint16
+	budget        *rulebudget.Budget
 	// maxHeap is the heap limit of the next Envoy.
 	maxHeap uint64
 	stop    func()
@@ -55,7 +55,7 @@ func newRuleNode(t *testing.T, rule string) *ruleNode {
 	t.Helper()
 	n := &ruleNode{
 		t: t, dir: t.TempDir(), lab: wiretest.NewLab(t), ca: wiretest.NewCA(t), peer: wiretest.NewCA(t),
-		pod: clientPod("c1"), health: "8080 5432=tcp", stop: func() {},
+		pod: clientPod("c1"), stop: func() {},
 	}
 	server := n.lab.AddPod()
 	n.caller = n.lab.AddPod()
@@ -76,13 +76,17 @@ func (n *ruleNode) restartRegistrar(a model.PodAccess) {
 	n.SetBundle(domain, n.ca.PEM)
 	n.SetSVID(n.pod.Identity, n.chain, n.key)
 	n.SetPeers([]model.Peer{{Name: "mesh-b", TrustDomain: "mesh-b.example", Roots: n.peer.PEM}})
-	n.SetExports([]model.Export{{Peer: "mesh-b", TrustDomain: "mesh-b.example", Service: payments}})
-	n.upsertPod(n.pod.Key.String(), n.pod.Addresses[0].String(), 8080, n.health)
+	n.setExports()
+	n.upsertPod(n.pod.Key.String(), n.pod.Addresses[0].String(), 8080, "8080 5432=tcp")
 	n.OnRegistry(registry.Event{Kind: registry.Complete})
 	must(n.t, n.AwaitProjected(n.t.Context(), nil))
 	n.pod.Access = a
 	n.AddPod(n.pod)
 	n.cache.Release()
+}
+
+func (n *ruleNode) setExports() {
+	n.SetExports([]model.Export{{Peer: "mesh-b", TrustDomain: "mesh-b.example", Service: payments, Ports: n.exportedPorts}})
 }
 
 // startEnvoy starts an Envoy with one worker, so that one call shows which rule it applies.
@@ -353,8 +357,8 @@ func TestEnvoyUpdatesDrainingChain(t *testing.T) {
 		}
 		open = open[1:]
 	}
-	n.health = "-8080 5432=tcp" // an exported HTTP port has a chain only while it is healthy
-	n.upsertPod(n.pod.Key.String(), n.pod.Addresses[0].String(), 8080, n.health)
+	n.exportedPorts = []uint16{5432}
+	n.setExports()
 	envoy.Eventually("the chain drains", func() bool { return envoy.Stat("listener_manager.total_filter_chains_draining") > 0 })
 	check("with the same rule", http.StatusOK)
 	n.setRule("*=ns/shop/sa/a")

@@ -50,8 +50,9 @@ func formatCallers(t *testing.T, st *xdstest.State, name string) string {
 	t.Helper()
 	var out []string
 	for _, c := range getListener(t, st, name).GetFilterChains() {
+		label, _, _ := strings.Cut(c.GetName(), "|")
 		for _, r := range c.GetFilterChainMatch().GetSourcePrefixRanges() {
-			out = append(out, c.GetName()+"="+r.GetAddressPrefix())
+			out = append(out, label+"="+r.GetAddressPrefix())
 		}
 	}
 	return strings.Join(out, " ")

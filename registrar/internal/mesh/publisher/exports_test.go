@@ -83,8 +83,14 @@ func exportChains(t *testing.T, st *xdstest.State, name string) []string {
 // exportedNames returns the SNI values that the ingress accepts.
 func exportedNames(t *testing.T, st *xdstest.State) []string {
 	t.Helper()
+	return listServerNames(t, st, resource.IngressName)
+}
+
+// listServerNames returns the SNI values for which a listener selects a chain, sorted.
+func listServerNames(t *testing.T, st *xdstest.State, listener string) []string {
+	t.Helper()
 	var out []string
-	byName := getListener(t, st, resource.IngressName).GetFilterChainMatcher().GetMatcherType()
+	byName := getListener(t, st, listener).GetFilterChainMatcher().GetMatcherType()
 	if tree, ok := byName.(*xdsmatcherv3.Matcher_MatcherTree_); ok {
 		for name := range tree.MatcherTree.GetExactMatchMap().GetMap() {
 			out = append(out, name)
@@ -189,8 +195,8 @@ func TestExportAfterPeerNameReuse(t *testing.T) {
 	}
 }
 
-// A local pod has filter chains for its exported tcp ports as long as it lists them, and for its HTTP ports while
-// they are healthy. Nothing else about the pod changes.
+// A local pod has filter chains for its exported ports as long as it lists them. An HTTP port takes new connections only while
+// it is healthy. Nothing else about the pod changes.
 func TestExportChains(t *testing.T) {
 	t.Parallel()
 	f := startFixture(t)
@@ -220,7 +226,15 @@ func TestExportChains(t *testing.T) {
 		for _, n := range tt.want {
 			want = append(want, exportName(n))
 		}
-		waitFor(t, ads, resourcev3.ListenerType, tt.ports, func(st *xdstest.State) bool { return slices.Equal(exportChains(t, st, inbound), want) })
+		waitFor(t, ads, resourcev3.ListenerType, tt.ports, func(st *xdstest.State) bool {
+			var open []string
+			for _, name := range listServerNames(t, st, inbound) {
+				if strings.HasSuffix(name, domain) {
+					open = append(open, resource.ExportName(name))
+				}
+			}
+			return slices.Equal(open, want) && len(exportChains(t, st, inbound)) == 2
+		})
 	}
 	f.SetExports(nil)
 	waitFor(t, ads, resourcev3.ListenerType, "no exports", func(st *xdstest.State) bool { return len(exportChains(t, st, inbound)) == 0 })

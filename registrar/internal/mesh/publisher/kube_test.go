@@ -315,6 +315,10 @@ func TestListenersForServices(t *testing.T) {
 	for _, c := range resource.SharedServiceClusters(domain, model.PortMode15009) {
 		want = append(want, c.GetName())
 	}
+	relays, _ := resource.Relays() // each listener has its cluster's name
+	for _, c := range relays {
+		want = append(want, c.GetName())
+	}
 	if diff := cmp.Diff(slices.Sorted(slices.Values(want)), slices.Sorted(maps.Keys(added))); diff != "" {
 		t.Errorf("new or changed resources (-want +got):\n%s", diff)
 	}

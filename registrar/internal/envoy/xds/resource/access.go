@@ -26,9 +26,9 @@ func ListAccessFilters(p Pod) (names []string) {
 	for _, pt := range p.sortedPorts() {
 		scopes = append(scopes, p.portScope(pt, p.Identity.TrustDomain))
 	}
-	for _, e := range p.openExports() {
-		if s := p.exportScope(e); !slices.Contains(scopes, s) {
-			scopes = append(scopes, s)
+	for _, c := range p.listExportChains() {
+		if !slices.Contains(scopes, c.scope) {
+			scopes = append(scopes, c.scope)
 		}
 	}
 	if p.ServicesName != "" {
@@ -37,6 +37,9 @@ func ListAccessFilters(p Pod) (names []string) {
 	for _, s := range scopes {
 		if names = append(names, s.filterName()); !s.isTCP {
 			names = append(names, s.limitScope().filterName())
+		}
+		if s.hasGate {
+			names = append(names, s.gateScope().filterName())
 		}
 	}
 	return names
@@ -102,6 +105,9 @@ type accessScope struct {
 	isTCP   bool
 	// isLimit is set for the second filter of an HTTP chain, which applies the rate limits and faults.
 	isLimit bool
+	// hasGate is set for the HTTP chains of exports, and isGate for the filter that only they have. See buildGateConfig. hasGate is
+	// not part of the name.
+	hasGate, isGate bool
 	// isTranslated is set for the chains of port 15007. It is not part of the name, because they share the filters of
 	// port 15009.
 	isTranslated bool
@@ -111,6 +117,8 @@ const (
 	anyPort = 0
 	// limitClass ends the name of a filter for rate limits and faults. Releases without that filter ignore such a name.
 	limitClass = "limit"
+	// gateClass does the same for a gate.
+	gateClass = "gate"
 	// targetSuffix follows the port in the name of a filter with isTarget. Releases without it ignore such a name too.
 	targetSuffix = ".svc"
 )
@@ -119,7 +127,9 @@ const (
 func (s accessScope) isKube() bool { return s.port == anyPort || s.isTarget }
 
 func (p Pod) portScope(pt port.Port, clients string) accessScope {
-	return accessScope{pod: p.ID, port: pt.Number, clients: clients, isTCP: pt.Protocol.Class() == port.ClassTCP}
+	s := accessScope{pod: p.ID, port: pt.Number, clients: clients, isTCP: pt.Protocol.Class() == port.ClassTCP}
+	s.hasGate = p.isForPeer(s) && !s.isTCP
+	return s
 }
 
 func (p Pod) anyPortScope(protocol port.Protocol) accessScope {
@@ -128,18 +138,24 @@ func (p Pod) anyPortScope(protocol port.Protocol) accessScope {
 
 // filterName returns a name such as access|c1-eth0|5432|example.org|tcp. A port that changes between HTTP and raw TCP
 // gets a new name, because Envoy cannot change the type of a filter.
-func (s accessScope) filterName() string {
+func (s accessScope) filterName() string { return FormatAccessPrefix(s.pod) + s.formatCalls() }
+
+// formatCalls returns the part of the filter's name that follows the pod.
+func (s accessScope) formatCalls() string {
 	class := chainHTTP
-	if s.isTCP {
+	switch {
+	case s.isTCP:
 		class = chainTCP
-	} else if s.isLimit {
+	case s.isLimit:
 		class = limitClass
+	case s.isGate:
+		class = gateClass
 	}
 	number := portText(s.port)
 	if s.isTarget {
 		number += targetSuffix
 	}
-	return FormatAccessPrefix(s.pod) + strings.Join([]string{number, s.clients, class}, "|")
+	return strings.Join([]string{number, s.clients, class}, "|")
 }
 
 // parseAccessScope is the reverse of filterName. It accepts no other spelling.
@@ -150,7 +166,10 @@ func parseAccessScope(name string) (accessScope, bool) {
 	}
 	digits, isTarget := strings.CutSuffix(parts[2], targetSuffix)
 	number, err := strconv.ParseUint(digits, 10, 16)
-	s := accessScope{pod: parts[1], port: uint16(number), isTarget: isTarget, clients: parts[3], isTCP: parts[4] == chainTCP, isLimit: parts[4] == limitClass}
+	s := accessScope{
+		pod: parts[1], port: uint16(number), isTarget: isTarget, clients: parts[3],
+		isTCP: parts[4] == chainTCP, isLimit: parts[4] == limitClass, isGate: parts[4] == gateClass,
+	}
 	if err != nil || s.filterName() != name {
 		return accessScope{}, false
 	}
@@ -160,6 +179,9 @@ func parseAccessScope(name string) (accessScope, bool) {
 func (s accessScope) buildFilter(p Pod, rule access.Rule) *corev3.TypedExtensionConfig {
 	if s.isLimit {
 		return packExtension(s.filterName(), s.buildLimitConfig(p))
+	}
+	if s.isGate {
+		return packExtension(s.filterName(), s.buildGateConfig(p))
 	}
 	return packExtension(s.filterName(), s.buildConfig(p.chooseRule(s, rule), p.DryRun, p.Identity.TrustDomain))
 }

@@ -7,6 +7,7 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
+	compositev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/composite/v3"
 	httprbacv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/rbac/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	setfilterstatev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/set_filter_state/v3"
@@ -23,7 +24,10 @@ func (s accessScope) guardRequests(hcm *hcmv3.HttpConnectionManager, call string
 		Name:       s.filterName(),
 		ConfigType: &hcmv3.HttpFilter_ConfigDiscovery{ConfigDiscovery: accessSource(&httprbacv3.RBAC{})},
 	}
-	hcm.HttpFilters = append([]*hcmv3.HttpFilter{filter, s.buildLimitReference()}, hcm.GetHttpFilters()...)
+	hcm.HttpFilters = append([]*hcmv3.HttpFilter{filter, s.limitScope().buildOptionalReference()}, hcm.GetHttpFilters()...)
+	if s.hasGate {
+		hcm.HttpFilters = slices.Insert(hcm.GetHttpFilters(), 0, s.gateScope().buildOptionalReference())
+	}
 	httpServer.addHTTPFilter(hcm)
 	s.exemptMisdirected(hcm.GetRouteConfig())
 	// Only Envoy's own responses are mapped, so an application's 403 stays as it is.
@@ -70,6 +74,14 @@ func (s accessScope) guardConnections(call string, logs ...*accesslogv3.AccessLo
 // responds with 500 and closes raw TCP connections.
 func accessSource(kind proto.Message) *corev3.ExtensionConfigSource {
 	return &corev3.ExtensionConfigSource{ConfigSource: longTimeoutSource(), TypeUrls: []string{packAny(kind).GetTypeUrl()}}
+}
+
+// buildOptionalReference returns the place of a limit filter or a gate in a chain. The filter is a separate resource, so a
+// change closes no connection. Until it arrives, it does nothing.
+func (s accessScope) buildOptionalReference() *hcmv3.HttpFilter {
+	source := accessSource(&compositev3.Composite{})
+	source.DefaultConfig = packAny(&compositev3.Composite{})
+	return &hcmv3.HttpFilter{Name: s.filterName(), ConfigType: &hcmv3.HttpFilter_ConfigDiscovery{ConfigDiscovery: source}}
 }
 
 // unreachedConnection selects the raw TCP connections that were allowed, but reached no application.

@@ -34,13 +34,12 @@ func EstimateAccessMemory(p Pod, rule access.Rule, a Audience) int {
 	return total
 }
 
-// countGuardedChains returns how many chains use each filter. It includes the exports of unhealthy ports, which have
-// no chain, so that the estimate does not change with the pod's health.
+// countGuardedChains returns how many chains use each filter.
 func (p Pod) countGuardedChains(a Audience) map[accessScope]int {
 	chains := map[accessScope]int{}
 	if a == Peers {
-		for _, g := range p.groupExports(p.Exports) {
-			chains[p.exportScope(g.Export)]++
+		for _, c := range p.listExportChains() {
+			chains[c.scope]++
 		}
 		return chains
 	}

@@ -57,19 +57,20 @@ func TestAccessFiltersMatchChains(t *testing.T) {
 		f, _ := resource.AccessFilter(p, resourcetest.ParseRule(t, "8080=ns/shop/sa/a; *=none"), name)
 		built[f.GetName()] = f.GetTypedConfig().GetTypeUrl()
 	}
-	if len(filters) != 14 || !maps.Equal(built, referenced) {
+	if len(filters) != 23 || !maps.Equal(built, referenced) {
 		t.Errorf("built %d filters:\n%v\nthe chains refer to:\n%v", len(filters), built, referenced)
 	}
 }
 
-// A filter can be built from its name after the pod has lost the port, the export and the listeners for Services.
+// A filter can be built from its name after the pod has lost the port, the export and the listeners for Services. Only a
+// gate then differs, because it admits no SNI anymore.
 func TestAccessFilterByName(t *testing.T) {
 	t.Parallel()
 	rule := resourcetest.ParseRule(t, "8080=ns/shop/sa/a; 5432=spiffe://"+resourcetest.PeerDomain+"/*; *=none")
 	bare, other := resourcetest.NewPod(t, "c1-eth0", "payments", "payments", ""), resourcetest.NewPod(t, "c2-eth0", "payments", "payments", "8080")
 	for _, name := range resource.ListAccessFilters(newGuardedPod(t)) {
 		want, _ := resource.AccessFilter(newGuardedPod(t), rule, name)
-		if got, ok := resource.AccessFilter(bare, rule, want.GetName()); !ok || !proto.Equal(got, want) {
+		if got, ok := resource.AccessFilter(bare, rule, want.GetName()); !ok || !proto.Equal(got, want) && !strings.HasSuffix(name, "|gate") {
 			t.Errorf("%s: got %v", want.GetName(), got)
 		}
 		if _, ok := resource.AccessFilter(other, rule, want.GetName()); ok {

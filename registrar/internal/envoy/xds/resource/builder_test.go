@@ -113,12 +113,6 @@ func TestRegexes(t *testing.T) {
 	t.Parallel()
 	const traceIDs = "0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331"
 	tables := map[string]struct{ match, refuse []string }{
-		`(8080|p-8080|http\.8080\.payments\.default)?`: {
-			[]string{"", "8080", "p-8080", "http.8080.payments.default"},
-			[]string{"9090", "p-9090", "08080", "18080", "80801", "8080.payments.default", "http.8080.payments.shop", "httpx8080xpaymentsxdefault", "p-", "P-8080", "8080 "},
-		},
-		`(8080|p-8080|http\.8080\.payments\.shop)?`:    {[]string{"", "8080", "http.8080.payments.shop"}, []string{"http.8080.payments.default"}},
-		`(9090|p-9090|http\.9090\.payments\.default)?`: {[]string{"", "9090", "p-9090"}, []string{"8080", "90900"}},
 		`HTTP/1\.1\|(GET|HEAD|OPTIONS)\|0?`: {
 			[]string{"HTTP/1.1|GET|", "HTTP/1.1|HEAD|", "HTTP/1.1|OPTIONS|0"},
 			[]string{"HTTP/2|GET|", "HTTP/1.1|POST|0", "HTTP/1.1|GET|10", "HTTP/1.1|GET|01", "HTTP/1.1|GET|chunked", "HTTP/1.1|GET|0websocket"},

@@ -1,6 +1,8 @@
 package resource
 
 import (
+	"net/netip"
+
 	xdscorev3 "github.com/cncf/xds/go/xds/core/v3"
 	xdsmatcherv3 "github.com/cncf/xds/go/xds/type/matcher/v3"
 	networkinputsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/matching/common_inputs/network/v3"
@@ -12,11 +14,11 @@ import (
 // unserved SNI from an absent one; server_names would send both to the default port.
 //
 //	served SNI             -> the port's chain
-//	other SNI, with ALPN   -> unknown: an HTTP 503
+//	other SNI, with ALPN   -> unknown: an HTTP 503 or 421
 //	other SNI, no ALPN     -> none: Envoy closes the connection before the handshake
 //	no SNI                 -> the default port's chain
 //
-// Connections to exports that currently have no chain are closed too.
+// Connections to exports that are not open are closed too.
 func chainMatcher(p Pod) *xdsmatcherv3.Matcher {
 	served := make(map[string]*xdsmatcherv3.Matcher_OnMatch)
 	for _, pt := range p.Ports {
@@ -31,7 +33,7 @@ func chainMatcher(p Pod) *xdsmatcherv3.Matcher {
 }
 
 // buildUnservedMatcher selects the chain of a connection whose SNI is absent or not served. The SNI of an
-// export without a chain matches nothing, so Envoy closes the connection before the handshake, and the caller's
+// export that is not open matches nothing, so Envoy closes the connection before the handshake, and the caller's
 // Envoy tries another pod. A chain would refuse the peer's certificate only after the client has sent its
 // request.
 func buildUnservedMatcher(p Pod) *xdsmatcherv3.Matcher {
@@ -65,23 +67,25 @@ func useMatcher(m *xdsmatcherv3.Matcher) *xdsmatcherv3.Matcher_OnMatch {
 	return &xdsmatcherv3.Matcher_OnMatch{OnMatch: &xdsmatcherv3.Matcher_OnMatch_Matcher{Matcher: m}}
 }
 
-// singleMatcher selects the only chain of a single-port HTTP pod. It excludes connections with an unserved SNI
-// and no ALPN, which come from raw TCP clients whose stale endpoint address now belongs to this pod. Envoy
-// closes them before the handshake. On the chain, a client that waits for the server to speak would hang, and
-// other clients would get an HTTP 400. The chain's routes reject all other wrong SNIs.
-func singleMatcher(p Pod) *xdsmatcherv3.Matcher {
-	only := p.Ports[0]
-	return onlyChain(chainName(only.Number), anyOf(
-		negatePredicate(matchNonEmpty(serverNameInput())),
-		matchRegex(serverNameInput(), p.serverNameRegex(only)),
-		matchNonEmpty(alpnInput()),
-	))
-}
-
 // httpMatcher selects the chain for connections in which the HTTP inspector detected an HTTP version. A
 // filter_chain_match would do the same, but Envoy builds address tables for each version, and opens sockets to
 // do so while a new pod waits.
 func httpMatcher() *xdsmatcherv3.Matcher { return onlyChain(chainHTTP, matchNonEmpty(alpnInput())) }
+
+// matchDialedRanges selects the chain if the application has dialed an address in one of the ranges. A filter_chain_match is
+// part of its chain, so Envoy would close the chain's connections when the ranges change.
+func matchDialedRanges(ranges []netip.Prefix, name string) *xdsmatcherv3.Matcher {
+	dialed := &xdsmatcherv3.IPMatcher_IPRangeMatcher{OnMatch: useChain(name)}
+	for _, r := range sortPrefixes(ranges) {
+		dialed.Ranges = append(dialed.Ranges, &xdscorev3.CidrRange{AddressPrefix: r.Addr().String(), PrefixLen: wrapUint32(uint32(r.Bits()))})
+	}
+	return &xdsmatcherv3.Matcher{MatcherType: &xdsmatcherv3.Matcher_MatcherTree_{MatcherTree: &xdsmatcherv3.Matcher_MatcherTree{
+		Input: matchExtension("address", &networkinputsv3.DestinationIPInput{}),
+		TreeType: &xdsmatcherv3.Matcher_MatcherTree_CustomMatch{
+			CustomMatch: matchExtension("ranges", &xdsmatcherv3.IPMatcher{RangeMatchers: []*xdsmatcherv3.IPMatcher_IPRangeMatcher{dialed}}),
+		},
+	}}}
+}
 
 // onlyChain selects the chain if the predicate is true. Envoy closes all other connections.
 func onlyChain(name string, predicate *xdsmatcherv3.Matcher_MatcherList_Predicate) *xdsmatcherv3.Matcher {

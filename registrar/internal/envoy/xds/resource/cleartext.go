@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
@@ -69,9 +70,8 @@ func (c CleartextIngress) sortedCallers() []Callers {
 	return slices.SortedFunc(slices.Values(c.Callers), func(a, b Callers) int { return cmp.Compare(a.Peer, b.Peer) })
 }
 
-// CleartextHTTP builds the listener for exported HTTP ports. Each peer has a filter chain with its own route
-// table (CleartextRoutes), so changing the exports changes no listener. Connections from other addresses are
-// closed.
+// CleartextHTTP builds the listener for exported HTTP ports. Each peer has its own route table (CleartextRoutes),
+// so changing the exports changes no listener. Connections from other addresses are closed.
 func CleartextHTTP(c CleartextIngress) (*listenerv3.Listener, error) {
 	if err := c.validate(); err != nil {
 		return nil, err
@@ -84,13 +84,22 @@ func CleartextHTTP(c CleartextIngress) (*listenerv3.Listener, error) {
 		hcm.EarlyHeaderMutationExtensions = replaceOwnHeaders(setHeader(destinationHeader, dialedAddress)) // only for that filter
 		hcm.AccessLog = requestsFrom(fromService(c.sourceService(), calledPort), caller{identity: c.Identity})
 		httpClient.addHTTPFilter(hcm)
-		l.FilterChains = append(l.FilterChains, httpClient.frameClients(&listenerv3.FilterChain{
-			Name:             callers.Peer,
-			FilterChainMatch: &listenerv3.FilterChainMatch{SourcePrefixRanges: convertPrefixes(callers.Prefixes)},
-			Filters:          []*listenerv3.Filter{identityFilter(c.Identity), networkFilter(hcmName, packAny(hcm))},
-		}))
+		l.FilterChains = append(l.FilterChains, c.buildCallerChains(callers.Peer, httpClient, callers.Prefixes, networkFilter(hcmName, packAny(hcm)))...)
 	}
 	return l, nil
+}
+
+// buildCallerChains returns a filter chain for each prefix, so that a change closes only the connections of a removed prefix.
+func (c CleartextIngress) buildCallerChains(name string, role moduleRole, prefixes []netip.Prefix, proxy *listenerv3.Filter) (chains []*listenerv3.FilterChain) {
+	for _, prefix := range sortPrefixes(prefixes) {
+		source := &corev3.CidrRange{AddressPrefix: prefix.Addr().String(), PrefixLen: wrapUint32(uint32(prefix.Bits()))}
+		chains = append(chains, role.frameClients(&listenerv3.FilterChain{
+			Name:             name + "|" + prefix.String(),
+			FilterChainMatch: &listenerv3.FilterChainMatch{SourcePrefixRanges: []*corev3.CidrRange{source}},
+			Filters:          []*listenerv3.Filter{identityFilter(c.Identity), proxy},
+		}))
+	}
+	return chains
 }
 
 // CleartextRoutes builds the route table of a peer for the ports that it calls without TLS. Any other authority
@@ -123,11 +132,7 @@ func CleartextTCP(c CleartextIngress, cluster string) (*listenerv3.Listener, err
 	l.PerConnectionBufferLimitBytes = wrapUint32(tcpBufferLimit)
 	proxy := onDemandProxy("ingress_tcp", cluster)
 	logConnectionsFrom(fromService(c.sourceService(), calledPort), caller{identity: c.Identity}, proxy)
-	l.FilterChains = []*listenerv3.FilterChain{tcpClient.frameClients(&listenerv3.FilterChain{
-		Name:             "tcp",
-		FilterChainMatch: &listenerv3.FilterChainMatch{SourcePrefixRanges: convertPrefixes(prefixes)},
-		Filters:          []*listenerv3.Filter{identityFilter(c.Identity), networkFilter(tcpProxyName, packAny(proxy))},
-	})}
+	l.FilterChains = c.buildCallerChains(chainTCP, tcpClient, prefixes, networkFilter(tcpProxyName, packAny(proxy)))
 	return l, nil
 }
 

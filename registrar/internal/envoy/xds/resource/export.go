@@ -1,7 +1,6 @@
 package resource
 
 import (
-	"cmp"
 	"fmt"
 	"regexp"
 	"slices"
@@ -39,7 +38,7 @@ type KubeExport struct {
 	// Service has Kube set, and Port is the Service's port.
 	Service model.ServiceKey
 	Port    uint16
-	// Protocol is the chain's.
+	// Protocol selects the chain for new connections.
 	Protocol port.Protocol
 }
 
@@ -75,14 +74,19 @@ func (p Pod) exportServerName(e Export) string {
 	return p.Service.ExportServerName(e.Port, e.Peer, p.Domain)
 }
 
-// exportScope returns the scope of the access filter in an export's chain.
+// exportScope returns the scope of the access filter in the chain that gets an export's new connections.
 func (p Pod) exportScope(e Export) accessScope {
 	if e.IsKube() {
-		s := p.portScope(port.Port{Number: e.Port, Protocol: e.Kube.Protocol}, e.TrustDomain)
-		s.isTarget = true
-		return s
+		return p.targetScope(e, e.Kube.Protocol)
 	}
 	return p.portScope(p.findPort(e.Port), e.TrustDomain)
+}
+
+// targetScope returns the scope of a chain to the target port of an exported Kubernetes Service.
+func (p Pod) targetScope(e Export, protocol port.Protocol) accessScope {
+	s := p.portScope(port.Port{Number: e.Port, Protocol: protocol}, e.TrustDomain)
+	s.isTarget = true
+	return s
 }
 
 // isForPeer reports whether the scope's callers belong to another mesh.
@@ -96,24 +100,6 @@ func (p Pod) formatCaller(s accessScope) string {
 	return ownCaller
 }
 
-// openExports returns the exports that have a filter chain, sorted by port and peer.
-//
-// An HTTP port has chains only while it is healthy. The ingress forwards connections, not requests, so only
-// closing the connection makes a peer's Envoy use another pod. A tcp port always has chains, because Envoy
-// closes a chain's connections when the chain is removed.
-func (p Pod) openExports() []Export {
-	var out []Export
-	for _, e := range p.Exports {
-		if e.Healthy || p.exportScope(e).isTCP {
-			out = append(out, e)
-		}
-	}
-	slices.SortFunc(out, func(a, b Export) int {
-		return cmp.Or(cmp.Compare(a.Port, b.Port), strings.Compare(a.Peer, b.Peer), a.Kube.Service.Compare(b.Kube.Service), cmp.Compare(a.Kube.Port, b.Kube.Port))
-	})
-	return out
-}
-
 // findPort returns the pod's port with this number, which must exist.
 func (p Pod) findPort(number uint16) port.Port {
 	return p.Ports[slices.IndexFunc(p.Ports, func(pt port.Port) bool { return pt.Number == number })]
@@ -123,56 +109,57 @@ func (p Pod) findPort(number uint16) port.Port {
 // sorted.
 func (p Pod) PeerDomains() []string {
 	var out []string
-	for _, e := range p.openExports() {
+	for _, e := range p.Exports {
 		out = append(out, e.TrustDomain)
 	}
 	slices.Sort(out)
 	return slices.Compact(out)
 }
 
-// exportGroup holds the exports that use one filter chain.
-type exportGroup struct {
-	// Export is the first of them, and serverNames has the SNI of each.
-	Export
-
-	serverNames []string
+// exportChain is a filter chain through which a peer reaches one port of the application. All of the peer's exports of that
+// port share it, because each chain has its own rate limiter. Envoy closes the connections of a chain that changes or is
+// removed, so it depends neither on which exports those are, nor on their health.
+type exportChain struct {
+	peer  string
+	scope accessScope
 }
 
-func (g exportGroup) chainName() string { return ExportName(g.serverNames[0]) }
+func (c exportChain) formatName() string { return ExportName(c.peer + "|" + c.scope.formatCalls()) }
 
-// groupExports returns the groups in the order of exports. Each chain has its own rate limiter, so a peer's HTTP calls to
-// one target port share a chain, whichever Service and port they are for. Raw TCP has no limits, and keeps a chain for
-// each export, so that a change of one export closes no connection of another.
-func (p Pod) groupExports(exports []Export) (groups []exportGroup) {
-	for _, e := range exports {
-		scope := p.exportScope(e)
-		i := slices.IndexFunc(groups, func(g exportGroup) bool { return !scope.isTCP && g.Peer == e.Peer && p.exportScope(g.Export) == scope })
-		if i < 0 {
-			i, groups = len(groups), append(groups, exportGroup{Export: e})
-		}
-		groups[i].serverNames = append(groups[i].serverNames, p.exportServerName(e))
-	}
-	return groups
-}
-
-// exportChains returns a filter chain for each group of open exports. It accepts only clients with a certificate that
-// the peer's roots have signed.
-func exportChains(p Pod) []*listenerv3.FilterChain {
-	var out []*listenerv3.FilterChain
-	for _, g := range p.groupExports(p.openExports()) {
-		var c chain
-		if g.IsKube() {
-			c = toAnyPort(p, "", p.exportScope(g.Export), portText(g.Port), localHost+portText(g.Port))
-			// The list makes Envoy drain the chain when an export leaves the group. The export's pooled connections would
-			// otherwise keep calling a pod or a target port that its Service no longer has.
-			c.metadata = buildMetadata(map[string]string{
-				localKey: formatLocal(record.Inbound, p, p.servicesKey()), "server_names": strings.Join(g.serverNames, " "),
-			})
+// listExportChains returns the chains for the pod's exports, sorted by name. The target port of a Kubernetes Service has a
+// chain for each class, because the Service's protocol, a request entry or a rate limit can change its class.
+func (p Pod) listExportChains() (chains []exportChain) {
+	for _, e := range p.Exports {
+		if e.IsKube() {
+			chains = append(chains, exportChain{e.Peer, p.targetScope(e, port.HTTP)}, exportChain{e.Peer, p.targetScope(e, port.TCP)})
 		} else {
-			c = toApplication(p, p.findPort(g.Port), g.TrustDomain, exportRoutes, peerCaller)
+			chains = append(chains, exportChain{e.Peer, p.exportScope(e)})
 		}
-		c.name = g.chainName()
-		c.filters = slices.Insert(c.filters, 0, oneIdentity(g.TrustDomain))
+	}
+	slices.SortFunc(chains, func(a, b exportChain) int { return strings.Compare(a.formatName(), b.formatName()) })
+	return slices.Compact(chains)
+}
+
+// listOpenExports returns the exports that accept new connections. An HTTP port does so only while it is healthy. The
+// ingress forwards connections, not requests, so only a new connection takes a peer's Envoy to another pod.
+func (p Pod) listOpenExports() []Export {
+	return slices.DeleteFunc(slices.Clone(p.Exports), func(e Export) bool { return !e.Healthy && !p.exportScope(e).isTCP })
+}
+
+// buildExportChains returns the filter chains for the pod's exports. Each accepts only clients with a certificate that
+// the peer's roots have signed.
+func buildExportChains(p Pod) []*listenerv3.FilterChain {
+	var out []*listenerv3.FilterChain
+	for _, e := range p.listExportChains() {
+		var c chain
+		if s := e.scope; s.isTarget {
+			c = toAnyPort(p, "", s, portText(s.port), localHost+portText(s.port))
+			c.metadata = buildMetadata(map[string]string{localKey: formatLocal(record.Inbound, p, p.servicesKey())})
+		} else {
+			c = toApplication(p, p.findPort(s.port), s.clients, exportRoutes, peerCaller)
+		}
+		c.name = e.formatName()
+		c.filters = slices.Insert(c.filters, 0, oneIdentity(e.scope.clients))
 		out = append(out, mtlsChain(p, c))
 	}
 	return out
@@ -180,15 +167,13 @@ func exportChains(p Pod) []*listenerv3.FilterChain {
 
 // selectExportChains adds the chain of each open export to byName, under its SNI.
 func selectExportChains(byName map[string]*xdsmatcherv3.Matcher_OnMatch, p Pod) {
-	for _, g := range p.groupExports(p.openExports()) {
-		for _, name := range g.serverNames {
-			byName[name] = useChain(g.chainName())
-		}
+	for _, e := range p.listOpenExports() {
+		byName[p.exportServerName(e)] = useChain(exportChain{e.Peer, p.exportScope(e)}.formatName())
 	}
 }
 
-// addOnlyExports completes the inbound listener of a pod without a mesh hostname. An export without a chain selects a chain
-// without filters, which closes the connection. That chain also lets the listener exist while no export is open.
+// addOnlyExports completes the inbound listener of a pod without a mesh hostname. An export that is not open selects a chain
+// without filters, which closes the connection. The matcher cannot be empty.
 func addOnlyExports(l *listenerv3.Listener, p Pod) {
 	const closed = "closed"
 	byName := map[string]*xdsmatcherv3.Matcher_OnMatch{}
@@ -196,7 +181,7 @@ func addOnlyExports(l *listenerv3.Listener, p Pod) {
 		byName[p.exportServerName(e)] = useChain(closed)
 	}
 	selectExportChains(byName, p)
-	l.FilterChains, l.FilterChainMatcher = append(exportChains(p), &listenerv3.FilterChain{Name: closed}), exactServerName(byName)
+	l.FilterChains, l.FilterChainMatcher = append(buildExportChains(p), &listenerv3.FilterChain{Name: closed}), exactServerName(byName)
 }
 
 // oneIdentity closes the connection unless the client certificate's only URI is a SPIFFE ID in the peer's trust

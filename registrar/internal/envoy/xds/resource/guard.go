@@ -3,7 +3,6 @@ package resource
 import (
 	"math"
 	"slices"
-	"strings"
 
 	mutationrulesv3 "github.com/envoyproxy/go-control-plane/envoy/config/common/mutation_rules/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -24,23 +23,13 @@ import (
 //     exception is an SNI that includes the service name. The caller then dialed the service's address, and the
 //     authority may come from the caller's own client.
 //   - All other authorities (an IP address, the application's public name) pass.
-//
-// A single-port pod's only chain accepts every SNI, so its routes also check the SNI. Unless it is absent or
-// selects this port, the request gets a 421.
 func appRoutes(p Pod, pt port.Port) *routev3.RouteConfiguration {
-	var required []*routev3.HeaderMatcher
-	if p.hasSingleHTTPPort() {
-		required = append(required, serverNameMatch(p))
-	}
 	cluster := AppClusterName(p.ID, pt.Number)
 	guarded := []*routev3.Route{upgradeWithBody()}
 	if pt.Protocol == port.HTTP {
-		guarded = append(guarded, retrySafeRequests(appRoute(cluster, required...)))
+		guarded = append(guarded, retrySafeRequests(appRoute(cluster)))
 	}
-	guarded = append(guarded, retryRefusedStreams(appRoute(cluster, required...)), appRoute(cluster, required...))
-	if p.hasSingleHTTPPort() {
-		guarded = append(guarded, buildMisdirectedRoute())
-	}
+	guarded = append(guarded, retryRefusedStreams(appRoute(cluster)), appRoute(cluster))
 	byAuthority := &routev3.HeaderMatcher{
 		Name: serverNameHeader,
 		HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{StringMatch: &matcherv3.StringMatcher{
@@ -130,8 +119,11 @@ func buildMisdirectedRoute(headers ...*routev3.HeaderMatcher) *routev3.Route {
 }
 
 // notServed returns the route table of the chain for unserved SNI values.
-func notServed() *routev3.RouteConfiguration {
+func notServed(p Pod) *routev3.RouteConfiguration {
 	r := buildDirectResponse(503, withdrawnPort)
+	if p.hasSingleHTTPPort() && len(p.Exports) == 0 {
+		r = buildDirectResponse(statusMisdirected, otherPort)
+	}
 	r.ResponseHeadersToAdd = append(r.GetResponseHeadersToAdd(), notDelivered("1"))
 	return &routev3.RouteConfiguration{
 		Name:         chainUnknown,
@@ -154,21 +146,6 @@ func authorityMatch(m *matcherv3.StringMatcher) *routev3.HeaderMatcher {
 		Name:                 ":authority",
 		HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{StringMatch: m},
 	}
-}
-
-// serverNameMatch matches the SNI values of the pod's only port, and a
-// connection without SNI.
-func serverNameMatch(p Pod) *routev3.HeaderMatcher {
-	return &routev3.HeaderMatcher{
-		Name:                      serverNameHeader,
-		HeaderMatchSpecifier:      &routev3.HeaderMatcher_StringMatch{StringMatch: buildRegexMatcher(p.serverNameRegex(p.Ports[0]))},
-		TreatMissingHeaderAsEmpty: true,
-	}
-}
-
-// serverNameRegex matches the whole value.
-func (p Pod) serverNameRegex(pt port.Port) string {
-	return "(" + strings.ReplaceAll(strings.Join(p.serverNames(pt), "|"), ".", `\.`) + ")?"
 }
 
 func buildRegexMatcher(expression string) *matcherv3.StringMatcher {

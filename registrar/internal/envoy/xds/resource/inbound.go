@@ -36,16 +36,12 @@ func httpALPN() []string { return []string{"h2", "http/1.1"} }
 // Inbound builds the pod's inbound listener, which serves mTLS on port 15008 of every pod address and has one
 // filter chain per served port, selected by SNI. It returns an error for a pod without ports and exports.
 //
-// A pod with one HTTP port has one chain, which accepts any SNI from an HTTP client and rejects wrong SNIs in
-// its routes. For every other pod, a served SNI selects that port's chain, no SNI selects the default port's
-// chain, and an unserved SNI selects a chain that responds with 503. If the SNI is unserved and the client
-// offers no ALPN, Envoy closes the connection instead, because a raw TCP client must not receive an HTTP
-// response. Each exported port has an additional chain per peer.
+// A served SNI selects that port's chain, no SNI selects the default port's chain, and an unserved SNI selects a
+// chain that refuses each request. If the SNI is unserved and the client offers no ALPN, Envoy closes the connection
+// instead, because a raw TCP client must not receive an HTTP response. Exported ports have additional chains for each peer.
 //
-// Adding or removing ports or exports changes only filter_chains and filter_chain_matcher, so Envoy updates the
-// listener in place and streams on other chains continue. The exception is the chain of a pod with one HTTP
-// port, which must change when a second port is added. Otherwise pooled connections with the new port's SNI
-// would stay on it and get 421.
+// Adding or removing ports or exports changes only filter_chains and filter_chain_matcher, and no chain of another
+// port. Envoy then updates the listener in place, and the streams on those chains continue.
 func Inbound(p Pod) (*listenerv3.Listener, error) {
 	if err := p.validate(); err != nil {
 		return nil, err
@@ -53,22 +49,26 @@ func Inbound(p Pod) (*listenerv3.Listener, error) {
 	if len(p.Ports)+len(p.Exports) == 0 {
 		return nil, fmt.Errorf("pod %s serves no port: it has no inbound listener", p.ID)
 	}
-	l := buildInboundListener(p, InboundListener(p.ID), InboundPort, p.Service)
+	l := buildInboundListener(p, InboundListener(p.ID), InboundPort, p.inboundKey())
 	if len(p.Ports) == 0 {
 		addOnlyExports(l, p)
-		return describeChains(l, p, p.Service), nil
+		return describeChains(l, p, p.inboundKey()), nil
 	}
 	for _, pt := range p.sortedPorts() {
 		l.FilterChains = append(l.FilterChains, portChain(p, pt))
 	}
-	if p.hasSingleHTTPPort() && len(p.Exports) == 0 {
-		l.FilterChainMatcher = singleMatcher(p)
-		return describeChains(l, p, p.Service), nil
-	}
-	l.FilterChains = append(l.FilterChains, exportChains(p)...)
+	l.FilterChains = append(l.FilterChains, buildExportChains(p)...)
 	l.FilterChains = append(l.FilterChains, unknownChain(p))
 	l.FilterChainMatcher = chainMatcher(p)
 	return describeChains(l, p, p.Service), nil
+}
+
+// inboundKey identifies the pod in the count of the clients that Inbound refuses. It prefers the ServicesName, because the
+// service of an exported pod can change when the pod gets a mesh hostname, and a changed listener closes its connections.
+func (p Pod) inboundKey() model.ServiceKey {
+	key := p.Service
+	key.Name = cmp.Or(p.ServicesName, key.Name)
+	return key
 }
 
 // buildInboundListener returns a listener for mTLS at the pod's addresses, without chains. It counts refused
@@ -147,7 +147,7 @@ func buildInboundManager(routes *routev3.RouteConfiguration) *hcmv3.HttpConnecti
 func unknownChain(p Pod) *listenerv3.FilterChain {
 	hcm := connectionManager("in_unknown")
 	hcm.CommonHttpProtocolOptions.MaxRequestsPerConnection = wrapUint32(1)
-	hcm.RouteSpecifier = &hcmv3.HttpConnectionManager_RouteConfig{RouteConfig: notServed()}
+	hcm.RouteSpecifier = &hcmv3.HttpConnectionManager_RouteConfig{RouteConfig: notServed(p)}
 	return mtlsChain(p, chain{
 		name:    chainUnknown,
 		filters: []*listenerv3.Filter{networkFilter(hcmName, packAny(hcm))},

@@ -50,7 +50,7 @@ func (p Pod) DescribeInputs(listener string) Inputs {
 	service, ipv6, forServices := p.Service.String(), strconv.FormatBool(p.IPv6), ServiceListenerNames(p.ID)
 	switch listener {
 	case InboundListener(p.ID):
-		own = append(p.listPortInputs(), service, formatList(p.Addresses), formatSet(p.Exports, p.formatExport))
+		own = append(p.listPortInputs(), p.inboundKey().String(), formatList(p.Addresses), formatSet(p.listExportChains(), p.formatExportChain), p.formatExportNames())
 	case OutboundHTTPListener(p.ID):
 		own = []string{service, ipv6, strconv.FormatBool(p.ByDestination)}
 	case OutboundTCPListener(p.ID):
@@ -69,34 +69,33 @@ func (p Pod) listPortInputs() []string {
 		return nil
 	}
 	ports := formatSet(p.Ports, func(pt port.Port) string { return portText(pt.Number) + "=" + pt.Protocol.String() })
-	out := []string{ports, portText(p.Default), p.Domain}
+	out := []string{ports, portText(p.Default), p.Domain, p.Service.String()}
 	if slices.ContainsFunc(p.Ports, func(pt port.Port) bool { return pt.Protocol.Class() == port.ClassHTTP }) {
 		out = append(out, strings.Join(p.sortedNames(), ","))
 	}
 	return out
 }
 
-func formatClass(protocol port.Protocol) string {
-	if protocol.Class() == port.ClassHTTP {
-		return "http"
+// formatExportChain returns the inputs of a chain for exports.
+func (p Pod) formatExportChain(c exportChain) string {
+	if c.scope.isTarget {
+		return c.formatName() + " " + p.ServicesName
 	}
-	return "tcp"
+	return c.formatName()
 }
 
-// formatExport returns the inputs of an export.
-func (p Pod) formatExport(e Export) string {
-	values := []string{p.exportServerName(e)}
-	switch {
-	case slices.Contains(p.openExports(), e):
-	case len(p.Ports) == 0:
-		return values[0] // see addOnlyExports
-	default:
-		return "closed"
+// formatExportNames returns the SNI values of exports that the listener knows, each with the chain that it selects.
+func (p Pod) formatExportNames() string {
+	var names []string
+	open := p.listOpenExports()
+	for _, e := range p.Exports {
+		if slices.Contains(open, e) {
+			names = append(names, p.exportServerName(e)+"="+exportChain{e.Peer, p.exportScope(e)}.formatName())
+		} else if len(p.Ports) == 0 { // see addOnlyExports
+			names = append(names, p.exportServerName(e))
+		}
 	}
-	if values = append(values, e.TrustDomain); e.IsKube() {
-		values = append(values, p.ServicesName, portText(e.Port), formatClass(e.Kube.Protocol))
-	}
-	return strings.Join(values, " ")
+	return formatSet(names, strings.Clone)
 }
 
 // DescribeInputs returns the inputs of Ingress.

@@ -151,13 +151,13 @@ func TestPortAddTouchesOnlyChains(t *testing.T) {
 	}
 }
 
-// A single-port pod has one filter chain and no names of other pods or services, so
+// A single-port pod has a filter chain for its port, one for all others, and no names of other pods or services, so
 // it does not depend on them. A cluster contains no name of a pod.
 func TestNoTraceOfOthers(t *testing.T) {
 	t.Parallel()
 	single := resourcetest.BuildPod(t, resourcetest.NewPod(t, "c1-eth0", "payments", "payments", "8080"))
 	inbound := single[1].(*listenerv3.Listener)
-	if n := len(inbound.GetFilterChains()); n != 1 {
+	if n := len(inbound.GetFilterChains()); n != 2 {
 		t.Errorf("a single-port pod has %d filter chains", n)
 	}
 	if chain := inbound.GetFilterChains()[0]; chain.GetFilterChainMatch() != nil {

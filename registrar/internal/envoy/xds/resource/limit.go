@@ -47,14 +47,6 @@ func (s accessScope) limitScope() accessScope {
 	return s
 }
 
-// buildLimitReference returns that filter's place in a chain. The filter is a separate resource, so a change closes no
-// connection. Until it arrives, the chain limits nothing.
-func (s accessScope) buildLimitReference() *hcmv3.HttpFilter {
-	source := accessSource(&compositev3.Composite{})
-	source.DefaultConfig = packAny(&compositev3.Composite{})
-	return &hcmv3.HttpFilter{Name: s.limitScope().filterName(), ConfigType: &hcmv3.HttpFilter_ConfigDiscovery{ConfigDiscovery: source}}
-}
-
 // buildLimitConfig returns the content of the filter for rate limits and faults.
 func (s accessScope) buildLimitConfig(p Pod) *compositev3.Composite {
 	byPort := map[string]*xdsmatcherv3.Matcher_OnMatch{}

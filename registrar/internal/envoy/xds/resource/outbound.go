@@ -1,7 +1,6 @@
 package resource
 
 import (
-	"cmp"
 	"net/netip"
 	"slices"
 	"time"
@@ -140,7 +139,7 @@ func OutboundTCP(p Pod) (*listenerv3.Listener, error) {
 	logConnectionsFrom(fromService(p.Service, connectedPort), p.asCaller(), proxy)
 	l := buildTCPListener(p, OutboundTCPListener(p.ID), OutboundTCPPort,
 		callerFilter(p), clusterFilter(dialedAddress), networkFilter(tcpProxyName, packAny(proxy)))
-	l.FilterChains[0].FilterChainMatch = &listenerv3.FilterChainMatch{PrefixRanges: convertPrefixes(p.VIPRanges)}
+	l.FilterChainMatcher = matchDialedRanges(p.VIPRanges, chainTCP)
 	return describeChains(l, p, p.Service), nil
 }
 
@@ -197,14 +196,11 @@ func buildCountedChain(name, statPrefix string, filters []*listenerv3.Filter) *l
 	return &listenerv3.FilterChain{Name: name, Filters: append([]*listenerv3.Filter{limit}, filters...)}
 }
 
-// convertPrefixes returns the ranges, sorted and without duplicates.
-func convertPrefixes(ranges []netip.Prefix) []*corev3.CidrRange {
-	sorted := slices.SortedFunc(slices.Values(ranges), func(a, b netip.Prefix) int {
-		return cmp.Or(a.Addr().Compare(b.Addr()), cmp.Compare(a.Bits(), b.Bits()))
-	})
-	var out []*corev3.CidrRange
-	for _, r := range slices.Compact(sorted) {
-		out = append(out, &corev3.CidrRange{AddressPrefix: r.Masked().Addr().String(), PrefixLen: wrapUint32(uint32(r.Bits()))})
+// sortPrefixes returns the ranges without host bits, sorted and without duplicates.
+func sortPrefixes(ranges []netip.Prefix) (out []netip.Prefix) {
+	for _, r := range ranges {
+		out = append(out, r.Masked())
 	}
-	return out
+	slices.SortFunc(out, netip.Prefix.Compare)
+	return slices.Compact(out)
 }

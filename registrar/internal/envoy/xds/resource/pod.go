@@ -32,7 +32,7 @@ type Pod struct {
 	// Service is the service that the pod belongs to.
 	Service model.ServiceKey
 	// OwnNames are the service's lowercase hostnames, without a port. They are the namespaced name, the flat
-	// name if the namespace is flat, and the pod's own name if it has one.
+	// name, and the pod's own name if it has one.
 	OwnNames []string
 	// Domain is the mesh domain.
 	Domain string
@@ -171,8 +171,7 @@ func (p Pod) sortedNames() []string {
 	return slices.Compact(slices.Sorted(slices.Values(p.OwnNames)))
 }
 
-// hasSingleHTTPPort reports whether the pod serves one HTTP port. Its listener then has one filter
-// chain, unless the port is exported.
+// hasSingleHTTPPort reports whether the pod serves one HTTP port.
 func (p Pod) hasSingleHTTPPort() bool {
 	return len(p.Ports) == 1 && p.Ports[0].Protocol.Class() == port.ClassHTTP
 }

@@ -75,7 +75,7 @@ func BuildPod(tb testing.TB, p resource.Pod) []proto.Message {
 			add(c, err)
 		}
 	}
-	if len(p.Ports) > 0 {
+	if len(p.Ports)+len(p.Exports) > 0 {
 		add(resource.Inbound(p))
 	}
 	add(resource.OutboundHTTP(p))

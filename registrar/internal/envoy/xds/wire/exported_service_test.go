@@ -51,6 +51,7 @@ func TestWireExportedPortsShareLimit(t *testing.T) {
 }
 
 // A pooled connection leaves a shared chain when its Service port gets another target, or is no longer exported by the pod.
+// The response to its next request tells it to.
 func TestWireExportLeavesSharedChain(t *testing.T) {
 	t.Parallel()
 	m := newAccessMesh(t, "--drain-time-s", "1")
@@ -67,6 +68,7 @@ func TestWireExportLeavesSharedChain(t *testing.T) {
 	} {
 		m.exportService(step.targets)
 		for i, c := range clients {
+			describeCall(c, guardedName)
 			if got := describeCall(c, guardedName); got != step.want[i] {
 				t.Errorf("%v, port %d: got %s, want %s", step.targets, 80+i, got, step.want[i])
 			}

@@ -202,7 +202,7 @@ func TestWireExportCallerBounded(t *testing.T) {
 	}
 }
 
-// A port that is not healthy in the pod has no chain there. The connection closes before the client has
+// A port that is not healthy in the pod takes no new connection there. The connection closes before the client has
 // finished the handshake, so it has sent nothing, and its Envoy tries another pod.
 func TestWireExportNotHealthy(t *testing.T) {
 	t.Parallel()
@@ -284,7 +284,6 @@ func TestWireExportWithdrawn(t *testing.T) {
 	if got, _ := peer.get(t.Context(), nodeAsPod(), "x", resourcetest.ExportedName("9090", "mesh-b"), "http/1.1"); got != "9090" {
 		t.Errorf("a new export: got %q", got)
 	}
-	delete(streams, "local") // a single port's routes also check the SNI, so they change with a second port
 	drained()
 	beat("a second export")
 

@@ -10,21 +10,24 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/portolan-mesh/portolan/api/port"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resourcetest"
 )
 
 // Measures the CPU time of Envoy's main thread, for which ADD waits, and the memory for the listeners of one more pod.
 func BenchmarkWirePodListeners(b *testing.B) {
-	for _, kind := range []string{"mesh-name", "services"} {
+	for _, kind := range []string{"mesh-name", "services", "exported-service"} {
 		b.Run(kind, func(b *testing.B) {
 			m := newKubeMesh(b, false, "--ignore-unknown-dynamic-fields")
 			m.addPod("named", "web", "8080")
 			m.addUnnamedPod("unnamed", "web")
+			m.addPeer(resourcetest.PeerDomain)
 			var spent time.Duration
 			before, count := m.readHeap(), 0
 			for b.Loop() {
 				count++
-				resources := m.buildListeners(fmt.Sprint("pod-", count), kind == "services")
+				resources := m.buildListeners(fmt.Sprint("pod-", count), kind)
 				start := m.readMainThreadTime()
 				m.xds.Set(resources...)
 				m.xds.Sync()
@@ -36,17 +39,27 @@ func BenchmarkWirePodListeners(b *testing.B) {
 	}
 }
 
-func (m kubeMesh) buildListeners(id string, unnamed bool) []proto.Message {
+func (m kubeMesh) buildListeners(id, kind string) []proto.Message {
 	p := m.lab.AddPod()
 	spec := resourcetest.NewPod(m, id, "web", "web", "8080")
+	unnamed := kind != "mesh-name"
 	if unnamed {
 		spec = resourcetest.NewUnnamedPod(id, "web")
 	}
 	spec.Netns, spec.Addresses = p.Path, []netip.Addr{p.Addr, p.Addr6}
-	if unnamed {
-		return append(resourcetest.BuildServiceListeners(m, spec), resourcetest.BuildAccessFilters(m, spec)...)
+	if !unnamed {
+		return resourcetest.BuildPod(m, spec)
 	}
-	return resourcetest.BuildPod(m, spec)
+	out := resourcetest.BuildServiceListeners(m, spec)
+	if kind == "exported-service" {
+		spec.Domain, spec.VIPRanges, spec.Exports = domain, resourcetest.VIPRanges(), []resource.Export{resourcetest.NewKubeExport(80, 8080, port.HTTP)}
+		inbound, err := resource.Inbound(spec)
+		if err != nil {
+			m.Fatal(err)
+		}
+		out = append(out, inbound)
+	}
+	return append(out, resourcetest.BuildAccessFilters(m, spec)...)
 }
 
 func (m kubeMesh) readMainThreadTime() (spent time.Duration) {

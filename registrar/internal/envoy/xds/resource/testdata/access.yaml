@@ -58,10 +58,6 @@ TypedExtensionConfig/access|c1-eth0|5432|td.mesh-b|tcp:
           inline_string: '%CEL(true && (connection.uri_san_peer_certificate in ["spiffe://td.mesh-b/ns/shop/sa/checkout"]) ? "app|c1-eth0|5432" : '''')%'
       skip_if_empty: true
 ---
-TypedExtensionConfig/access|c1-eth0|5432|td.mesh-c|tcp:
-  name: access|c1-eth0|5432|td.mesh-c|tcp
-  typed_config: {'@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config}
----
 TypedExtensionConfig/access|c1-eth0|8080|td.mesh-b|http:
   name: access|c1-eth0|8080|td.mesh-b|http
   typed_config:
@@ -85,6 +81,61 @@ TypedExtensionConfig/access|c1-eth0|8080|td.mesh-b|http:
 TypedExtensionConfig/access|c1-eth0|8080|td.mesh-b|limit:
   name: access|c1-eth0|8080|td.mesh-b|limit
   typed_config: {'@type': type.googleapis.com/envoy.extensions.filters.http.composite.v3.Composite}
+---
+TypedExtensionConfig/access|c1-eth0|8080|td.mesh-b|gate:
+  name: access|c1-eth0|8080|td.mesh-b|gate
+  typed_config:
+    '@type': type.googleapis.com/envoy.extensions.filters.http.composite.v3.Composite
+    matcher:
+      matcher_list:
+        matchers:
+        - predicate:
+            not_matcher:
+              single_predicate:
+                input:
+                  name: sni
+                  typed_config: {'@type': type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.ServerNameInput}
+                value_match: {exact: 8080.payments.default.mesh-b.aether.internal}
+          on_match:
+            action:
+              name: run
+              typed_config:
+                '@type': type.googleapis.com/envoy.extensions.filters.http.composite.v3.ExecuteFilterAction
+                typed_config:
+                  name: envoy.filters.http.lua
+                  typed_config:
+                    '@type': type.googleapis.com/envoy.extensions.filters.http.lua.v3.Lua
+                    default_source_code:
+                      inline_string: function envoy_on_request(request) request:streamInfo():drainConnectionUponCompletion() end
+---
+TypedExtensionConfig/access|c1-eth0|9090|td.mesh-b|http:
+  name: access|c1-eth0|9090|td.mesh-b|http
+  typed_config: {'@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC}
+---
+TypedExtensionConfig/access|c1-eth0|9090|td.mesh-b|limit:
+  name: access|c1-eth0|9090|td.mesh-b|limit
+  typed_config: {'@type': type.googleapis.com/envoy.extensions.filters.http.composite.v3.Composite}
+---
+TypedExtensionConfig/access|c1-eth0|9090|td.mesh-b|gate:
+  name: access|c1-eth0|9090|td.mesh-b|gate
+  typed_config:
+    '@type': type.googleapis.com/envoy.extensions.filters.http.composite.v3.Composite
+    matcher:
+      on_no_match:
+        action:
+          name: run
+          typed_config:
+            '@type': type.googleapis.com/envoy.extensions.filters.http.composite.v3.ExecuteFilterAction
+            typed_config:
+              name: envoy.filters.http.lua
+              typed_config:
+                '@type': type.googleapis.com/envoy.extensions.filters.http.lua.v3.Lua
+                default_source_code:
+                  inline_string: function envoy_on_request(request) request:streamInfo():drainConnectionUponCompletion() end
+---
+TypedExtensionConfig/access|c1-eth0|5432|td.mesh-c|tcp:
+  name: access|c1-eth0|5432|td.mesh-c|tcp
+  typed_config: {'@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config}
 ---
 TypedExtensionConfig/access|c1-eth0|0|td.test|http:
   name: access|c1-eth0|0|td.test|http

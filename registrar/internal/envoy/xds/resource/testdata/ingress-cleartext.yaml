@@ -179,7 +179,10 @@ Listener/ingress|15480:
   address: {socket_address: {address: 0.0.0.0, port_value: 15480}}
   additional_addresses: [{address: {socket_address: {address: '::', port_value: 15480}}}]
   stat_prefix: ingress_http
-  filter_chains: [{$ref: parts/filter-chains/ingress_http/mesh-b}, {$ref: parts/filter-chains/ingress_http/mesh-c}]
+  filter_chains:
+  - {$ref: parts/filter-chains/ingress_http/mesh-b|198.51.100.0/24}
+  - {$ref: 'parts/filter-chains/ingress_http/mesh-b|2001:db8::/32'}
+  - {$ref: parts/filter-chains/ingress_http/mesh-c|192.0.2.1/32}
   freebind: true
   traffic_direction: INBOUND
   tcp_keepalive: {keepalive_probes: 3, keepalive_time: 30, keepalive_interval: 5}
@@ -189,7 +192,10 @@ Listener/ingress|15432:
   address: {socket_address: {address: 0.0.0.0, port_value: 15432}}
   additional_addresses: [{address: {socket_address: {address: '::', port_value: 15432}}}]
   stat_prefix: ingress_tcp
-  filter_chains: [{$ref: parts/filter-chains/ingress_tcp/tcp}]
+  filter_chains:
+  - {$ref: parts/filter-chains/ingress_tcp/tcp|192.0.2.1/32}
+  - {$ref: parts/filter-chains/ingress_tcp/tcp|198.51.100.0/24}
+  - {$ref: 'parts/filter-chains/ingress_tcp/tcp|2001:db8::/32'}
   per_connection_buffer_limit_bytes: 131072
   freebind: true
   traffic_direction: INBOUND

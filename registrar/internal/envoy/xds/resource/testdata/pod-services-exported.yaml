@@ -11,36 +11,40 @@ Cluster/frames|applications|tcp: {$ref: pod-services/Cluster/frames|applications
 Listener/in|c1-eth0:
   $ref: pod-single/Listener/in|c1-eth0
   filter_chains:
-  - {$ref: parts/filter-chains/in/export|5432.payments.default.svc.mesh-b.aether.internal}
-  - {$ref: parts/filter-chains/in/export|80.payments.default.svc.mesh-b.aether.internal}
+  - {$ref: parts/filter-chains/in/export|mesh-b|5432.svc|td.mesh-b|http}
+  - {$ref: parts/filter-chains/in/export|mesh-b|5432.svc|td.mesh-b|tcp}
+  - {$ref: parts/filter-chains/in/export|mesh-b|8080.svc|td.mesh-b|http}
+  - {$ref: parts/filter-chains/in/export|mesh-b|8080.svc|td.mesh-b|tcp}
+  - {$ref: parts/filter-chains/in/export|mesh-b|8081.svc|td.mesh-b|http}
+  - {$ref: parts/filter-chains/in/export|mesh-b|8081.svc|td.mesh-b|tcp}
   - {$ref: parts/filter-chains/in/closed}
   filter_chain_matcher:
     matcher_tree:
-      input:
-        name: sni
-        typed_config: {'@type': type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.ServerNameInput}
       exact_match_map:
         map:
           5432.payments.default.svc.mesh-b.aether.internal:
             action:
-              name: export|5432.payments.default.svc.mesh-b.aether.internal
+              name: export|mesh-b|5432.svc|td.mesh-b|tcp
               typed_config:
                 '@type': type.googleapis.com/google.protobuf.StringValue
-                value: export|5432.payments.default.svc.mesh-b.aether.internal
+                value: export|mesh-b|5432.svc|td.mesh-b|tcp
           80.payments.default.svc.mesh-b.aether.internal:
             action:
-              name: export|80.payments.default.svc.mesh-b.aether.internal
+              name: export|mesh-b|8080.svc|td.mesh-b|http
               typed_config:
                 '@type': type.googleapis.com/google.protobuf.StringValue
-                value: export|80.payments.default.svc.mesh-b.aether.internal
+                value: export|mesh-b|8080.svc|td.mesh-b|http
           81.payments.default.svc.mesh-b.aether.internal:
             action:
               name: closed
               typed_config: {'@type': type.googleapis.com/google.protobuf.StringValue, value: closed}
           82.payments.default.svc.mesh-b.aether.internal:
             action:
-              name: export|80.payments.default.svc.mesh-b.aether.internal
+              name: export|mesh-b|8080.svc|td.mesh-b|http
               typed_config:
                 '@type': type.googleapis.com/google.protobuf.StringValue
-                value: export|80.payments.default.svc.mesh-b.aether.internal
-    matcher_list: null
+                value: export|mesh-b|8080.svc|td.mesh-b|http
+          "8080": null
+          http.8080.payments.default: null
+          p-8080: null
+    on_no_match: null

@@ -477,7 +477,6 @@ Listener/services-tcp|c1-eth0:
       typed_config:
         $call: source|default/payments|%CLUSTER_METADATA(portolan:called)%%METADATA(UPSTREAM_HOST:portolan:tag)%
         backoff_options: null
-    filter_chain_match: null
   per_connection_buffer_limit_bytes: 131072
   listener_filters:
   - name: envoy.filters.listener.original_dst
@@ -591,7 +590,6 @@ Listener/services-pod|c1-eth0:
         on_demand: null
         max_connect_attempts: null
         backoff_options: null
-    filter_chain_match: null
   per_connection_buffer_limit_bytes: 131072
   listener_filters:
   - name: envoy.filters.listener.original_dst

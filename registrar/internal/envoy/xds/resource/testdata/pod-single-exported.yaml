@@ -4,33 +4,71 @@ Listener/in|c1-eth0:
   $ref: pod-single/Listener/in|c1-eth0
   filter_chains:
   - {$ref: parts/filter-chains/in/port|8080}
-  - {$ref: parts/filter-chains/in/export|8080.payments.default.mesh-b.aether.internal}
-  - {$ref: parts/filter-chains/in/unknown}
+  - {$ref: parts/filter-chains/in/export|mesh-b|8080|td.mesh-b|http}
+  - $ref: parts/filter-chains/in/unknown
+    filters:
+    - name: portolan
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.filters.network.dynamic_modules.v3.DynamicModuleNetworkFilter
+        dynamic_module_config: {name: portolan, do_not_close: true}
+        filter_name: http-server
+    - name: envoy.filters.network.http_connection_manager
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager
+        stat_prefix: in_unknown
+        route_config:
+          $ref: parts/route-tables/unknown
+          virtual_hosts:
+          - name: any
+            domains: ['*']
+            routes:
+            - match: {prefix: /}
+              direct_response: {status: 503, body: {inline_string: "portolan: this pod does not serve the port\n"}}
+              response_headers_to_add:
+              - header: {key: x-portolan-reason, value: pod does not serve the port}
+                append_action: OVERWRITE_IF_EXISTS_OR_ADD
+              - {header: {key: x-portolan-not-delivered, value: "1"}, append_action: OVERWRITE_IF_EXISTS_OR_ADD}
+        http_filters:
+        - name: envoy.filters.http.router
+          typed_config:
+            '@type': type.googleapis.com/envoy.extensions.filters.http.router.v3.Router
+            dynamic_stats: false
+            suppress_envoy_headers: true
+        common_http_protocol_options: {idle_timeout: 3600s, max_headers_count: 1000, max_requests_per_connection: 1}
+        http_protocol_options: {$ref: parts/http-options/in_http/http_protocol_options}
+        http2_protocol_options: {$ref: parts/http-options/in_http/http2_protocol_options}
+        server_header_transformation: PASS_THROUGH
+        max_request_headers_kb: 256
+        stream_idle_timeout: 0s
+        stream_flush_timeout: 0s
+        delayed_close_timeout: 1s
+        use_remote_address: false
+        skip_xff_append: true
+        generate_request_id: false
+        preserve_external_request_id: true
+        proxy_100_continue: true
+        upgrade_configs:
+        - {upgrade_type: websocket}
+        - {upgrade_type: connect-ip}
+        - {upgrade_type: tcp}
+        - {upgrade_type: SPDY/3.1}
+        - {upgrade_type: jboss-remoting}
+        - {upgrade_type: activemq-remoting}
+        - {upgrade_type: tailscale-control-protocol}
+        - {upgrade_type: DERP}
+        - {upgrade_type: alpn}
+        - {upgrade_type: alpn-ping}
+        normalize_path: false
+        path_with_escaped_slashes_action: KEEP_UNCHANGED
+        strip_trailing_host_dot: true
   filter_chain_matcher:
     matcher_tree:
-      input:
-        name: sni
-        typed_config: {'@type': type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.ServerNameInput}
       exact_match_map:
         map:
-          "8080":
-            action:
-              name: port|8080
-              typed_config: {'@type': type.googleapis.com/google.protobuf.StringValue, value: port|8080}
           8080.payments.default.mesh-b.aether.internal:
             action:
-              name: export|8080.payments.default.mesh-b.aether.internal
-              typed_config:
-                '@type': type.googleapis.com/google.protobuf.StringValue
-                value: export|8080.payments.default.mesh-b.aether.internal
-          http.8080.payments.default:
-            action:
-              name: port|8080
-              typed_config: {'@type': type.googleapis.com/google.protobuf.StringValue, value: port|8080}
-          p-8080:
-            action:
-              name: port|8080
-              typed_config: {'@type': type.googleapis.com/google.protobuf.StringValue, value: port|8080}
+              name: export|mesh-b|8080|td.mesh-b|http
+              typed_config: {'@type': type.googleapis.com/google.protobuf.StringValue, value: export|mesh-b|8080|td.mesh-b|http}
     on_no_match:
       matcher:
         matcher_list:
@@ -72,4 +110,3 @@ Listener/in|c1-eth0:
               action:
                 name: port|8080
                 typed_config: {'@type': type.googleapis.com/google.protobuf.StringValue, value: port|8080}
-    matcher_list: null

@@ -36,34 +36,59 @@ Cluster/app|c1-eth0|9090:
 ---
 Listener/in|c1-eth0:
   $ref: pod-single/Listener/in|c1-eth0
-  filter_chains: [{$ref: parts/filter-chains/in/port|9090}]
+  filter_chains: [{$ref: parts/filter-chains/in/port|9090}, {$ref: parts/filter-chains/in/unknown}]
   filter_chain_matcher:
-    matcher_list:
-      matchers:
-      - predicate:
-          or_matcher:
-            predicate:
-            - not_matcher:
+    matcher_tree:
+      exact_match_map:
+        map:
+          "9090":
+            action:
+              name: port|9090
+              typed_config: {'@type': type.googleapis.com/google.protobuf.StringValue, value: port|9090}
+          http.9090.payments.default:
+            action:
+              name: port|9090
+              typed_config: {'@type': type.googleapis.com/google.protobuf.StringValue, value: port|9090}
+          p-9090:
+            action:
+              name: port|9090
+              typed_config: {'@type': type.googleapis.com/google.protobuf.StringValue, value: port|9090}
+          "8080": null
+          http.8080.payments.default: null
+          p-8080: null
+    on_no_match:
+      matcher:
+        matcher_list:
+          matchers:
+          - predicate:
+              and_matcher:
+                predicate:
+                - single_predicate:
+                    input:
+                      name: sni
+                      typed_config: {'@type': type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.ServerNameInput}
+                    value_match: {safe_regex: {google_re2: {}, regex: .+}}
+                - single_predicate:
+                    input:
+                      name: alpn
+                      typed_config:
+                        '@type': type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.ApplicationProtocolInput
+                    value_match: {safe_regex: {google_re2: {}, regex: .+}}
+            on_match:
+              action:
+                name: unknown
+                typed_config: {'@type': type.googleapis.com/google.protobuf.StringValue, value: unknown}
+          - predicate:
+              not_matcher:
                 single_predicate:
                   input:
                     name: sni
                     typed_config: {'@type': type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.ServerNameInput}
                   value_match: {safe_regex: {google_re2: {}, regex: .+}}
-            - single_predicate:
-                input:
-                  name: sni
-                  typed_config: {'@type': type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.ServerNameInput}
-                value_match: {safe_regex: {google_re2: {}, regex: '(9090|p-9090|http\.9090\.payments\.default)?'}}
-            - single_predicate:
-                input:
-                  name: alpn
-                  typed_config:
-                    '@type': type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.ApplicationProtocolInput
-                value_match: {safe_regex: {google_re2: {}, regex: .+}}
-        on_match:
-          action:
-            name: port|9090
-            typed_config: {'@type': type.googleapis.com/google.protobuf.StringValue, value: port|9090}
+            on_match:
+              action:
+                name: port|9090
+                typed_config: {'@type': type.googleapis.com/google.protobuf.StringValue, value: port|9090}
 ---
 Listener/out-http|c1-eth0: {$ref: pod-single/Listener/out-http|c1-eth0}
 ---

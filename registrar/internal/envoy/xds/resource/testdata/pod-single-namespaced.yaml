@@ -32,9 +32,6 @@ Listener/in|c1-eth0:
             - match:
                 prefix: /
                 headers:
-                - name: x-portolan-sni
-                  string_match: {safe_regex: {regex: '(8080|p-8080|http\.8080\.payments\.shop)?'}}
-                  treat_missing_header_as_empty: true
                 - {name: x-portolan-request, string_match: {safe_regex: {regex: 'HTTP/1\.1\|(GET|HEAD|OPTIONS)\|0?'}}}
               route:
                 cluster: app|c1-eth0|8080
@@ -46,13 +43,7 @@ Listener/in|c1-eth0:
                   retriable_headers: [{name: x-portolan-unanswered, present_match: true}]
               request_headers_to_remove: [x-portolan-sni, x-portolan-request]
               response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
-            - match:
-                prefix: /
-                headers:
-                - name: x-portolan-sni
-                  string_match: {safe_regex: {regex: '(8080|p-8080|http\.8080\.payments\.shop)?'}}
-                  treat_missing_header_as_empty: true
-                - {name: x-portolan-request, string_match: {prefix: HTTP/2|}}
+            - match: {prefix: /, headers: [{name: x-portolan-request, string_match: {prefix: HTTP/2|}}]}
               route:
                 cluster: app|c1-eth0|8080
                 timeout: 0s
@@ -63,26 +54,10 @@ Listener/in|c1-eth0:
               request_headers_to_remove: [x-portolan-sni, x-portolan-request]
               response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
               request_body_buffer_limit: "1048576"
-            - match:
-                prefix: /
-                headers:
-                - name: x-portolan-sni
-                  string_match: {safe_regex: {regex: '(8080|p-8080|http\.8080\.payments\.shop)?'}}
-                  treat_missing_header_as_empty: true
+            - match: {prefix: /}
               route: {cluster: app|c1-eth0|8080, timeout: 0s}
               request_headers_to_remove: [x-portolan-sni, x-portolan-request]
               response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
-            - match: {prefix: /}
-              direct_response:
-                status: 421
-                body: {inline_string: "portolan: this request is for another port or another service\n"}
-              typed_per_filter_config:
-                access|c1-eth0|8080|td.test|http: {'@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute}
-                access|c1-eth0|8080|td.test|limit: {'@type': type.googleapis.com/envoy.config.route.v3.FilterConfig, disabled: true}
-              response_headers_to_add:
-              - header: {key: x-portolan-reason, value: wrong port or service}
-                append_action: OVERWRITE_IF_EXISTS_OR_ADD
-              - {header: {key: x-portolan-not-delivered, value: "1"}, append_action: OVERWRITE_IF_EXISTS_OR_ADD}
           - name: other
             domains: ['*']
             routes:
@@ -136,9 +111,6 @@ Listener/in|c1-eth0:
             - match:
                 prefix: /
                 headers:
-                - name: x-portolan-sni
-                  string_match: {safe_regex: {regex: '(8080|p-8080|http\.8080\.payments\.shop)?'}}
-                  treat_missing_header_as_empty: true
                 - {name: x-portolan-request, string_match: {safe_regex: {regex: 'HTTP/1\.1\|(GET|HEAD|OPTIONS)\|0?'}}}
               route:
                 cluster: app|c1-eth0|8080
@@ -150,13 +122,7 @@ Listener/in|c1-eth0:
                   retriable_headers: [{name: x-portolan-unanswered, present_match: true}]
               request_headers_to_remove: [x-portolan-sni, x-portolan-request]
               response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
-            - match:
-                prefix: /
-                headers:
-                - name: x-portolan-sni
-                  string_match: {safe_regex: {regex: '(8080|p-8080|http\.8080\.payments\.shop)?'}}
-                  treat_missing_header_as_empty: true
-                - {name: x-portolan-request, string_match: {prefix: HTTP/2|}}
+            - match: {prefix: /, headers: [{name: x-portolan-request, string_match: {prefix: HTTP/2|}}]}
               route:
                 cluster: app|c1-eth0|8080
                 timeout: 0s
@@ -167,26 +133,10 @@ Listener/in|c1-eth0:
               request_headers_to_remove: [x-portolan-sni, x-portolan-request]
               response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
               request_body_buffer_limit: "1048576"
-            - match:
-                prefix: /
-                headers:
-                - name: x-portolan-sni
-                  string_match: {safe_regex: {regex: '(8080|p-8080|http\.8080\.payments\.shop)?'}}
-                  treat_missing_header_as_empty: true
+            - match: {prefix: /}
               route: {cluster: app|c1-eth0|8080, timeout: 0s}
               request_headers_to_remove: [x-portolan-sni, x-portolan-request]
               response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
-            - match: {prefix: /}
-              direct_response:
-                status: 421
-                body: {inline_string: "portolan: this request is for another port or another service\n"}
-              typed_per_filter_config:
-                access|c1-eth0|8080|td.test|http: {'@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute}
-                access|c1-eth0|8080|td.test|limit: {'@type': type.googleapis.com/envoy.config.route.v3.FilterConfig, disabled: true}
-              response_headers_to_add:
-              - header: {key: x-portolan-reason, value: wrong port or service}
-                append_action: OVERWRITE_IF_EXISTS_OR_ADD
-              - {header: {key: x-portolan-not-delivered, value: "1"}, append_action: OVERWRITE_IF_EXISTS_OR_ADD}
         $namespace: shop
         $call: destination|%DOWNSTREAM_PEER_URI_SAN%|http://shop/payments:8080
     metadata: {filter_metadata: {portolan: {local: in|c1-eth0|shop/payments|}}}
@@ -197,33 +147,24 @@ Listener/in|c1-eth0:
           tls_certificate_sds_secret_configs:
           - name: in|spiffe://td.test/ns/shop/sa/payments
             sds_config: {ads: {}, initial_fetch_timeout: 1s, resource_api_version: V3}
+  - $ref: parts/filter-chains/in/unknown
+    metadata: {filter_metadata: {portolan: {local: in|c1-eth0|shop/payments|}}}
+    transport_socket:
+      $ref: parts/listener-tls/in
+      typed_config:
+        common_tls_context:
+          tls_certificate_sds_secret_configs:
+          - name: in|spiffe://td.test/ns/shop/sa/payments
+            sds_config: {ads: {}, initial_fetch_timeout: 1s, resource_api_version: V3}
   filter_chain_matcher:
-    matcher_list:
-      matchers:
-      - predicate:
-          or_matcher:
-            predicate:
-            - not_matcher:
-                single_predicate:
-                  input:
-                    name: sni
-                    typed_config: {'@type': type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.ServerNameInput}
-                  value_match: {safe_regex: {google_re2: {}, regex: .+}}
-            - single_predicate:
-                input:
-                  name: sni
-                  typed_config: {'@type': type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.ServerNameInput}
-                value_match: {safe_regex: {google_re2: {}, regex: '(8080|p-8080|http\.8080\.payments\.shop)?'}}
-            - single_predicate:
-                input:
-                  name: alpn
-                  typed_config:
-                    '@type': type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.ApplicationProtocolInput
-                value_match: {safe_regex: {google_re2: {}, regex: .+}}
-        on_match:
-          action:
-            name: port|8080
-            typed_config: {'@type': type.googleapis.com/google.protobuf.StringValue, value: port|8080}
+    matcher_tree:
+      exact_match_map:
+        map:
+          http.8080.payments.shop:
+            action:
+              name: port|8080
+              typed_config: {'@type': type.googleapis.com/google.protobuf.StringValue, value: port|8080}
+          http.8080.payments.default: null
   $service: shop/payments
   $call: 'destination||://shop/payments:'
 ---

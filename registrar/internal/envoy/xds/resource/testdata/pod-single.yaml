@@ -44,34 +44,59 @@ Listener/in|c1-eth0:
   - address:
       socket_address: {address: 'fd00::2', port_value: 15008, network_namespace_filepath: /run/portolan/netns/c1-eth0}
   stat_prefix: in
-  filter_chains: [{$ref: parts/filter-chains/in/port|8080}]
+  filter_chains: [{$ref: parts/filter-chains/in/port|8080}, {$ref: parts/filter-chains/in/unknown}]
   filter_chain_matcher:
-    matcher_list:
-      matchers:
-      - predicate:
-          or_matcher:
-            predicate:
-            - not_matcher:
+    matcher_tree:
+      input:
+        name: sni
+        typed_config: {'@type': type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.ServerNameInput}
+      exact_match_map:
+        map:
+          "8080":
+            action:
+              name: port|8080
+              typed_config: {'@type': type.googleapis.com/google.protobuf.StringValue, value: port|8080}
+          http.8080.payments.default:
+            action:
+              name: port|8080
+              typed_config: {'@type': type.googleapis.com/google.protobuf.StringValue, value: port|8080}
+          p-8080:
+            action:
+              name: port|8080
+              typed_config: {'@type': type.googleapis.com/google.protobuf.StringValue, value: port|8080}
+    on_no_match:
+      matcher:
+        matcher_list:
+          matchers:
+          - predicate:
+              and_matcher:
+                predicate:
+                - single_predicate:
+                    input:
+                      name: sni
+                      typed_config: {'@type': type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.ServerNameInput}
+                    value_match: {safe_regex: {google_re2: {}, regex: .+}}
+                - single_predicate:
+                    input:
+                      name: alpn
+                      typed_config:
+                        '@type': type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.ApplicationProtocolInput
+                    value_match: {safe_regex: {google_re2: {}, regex: .+}}
+            on_match:
+              action:
+                name: unknown
+                typed_config: {'@type': type.googleapis.com/google.protobuf.StringValue, value: unknown}
+          - predicate:
+              not_matcher:
                 single_predicate:
                   input:
                     name: sni
                     typed_config: {'@type': type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.ServerNameInput}
                   value_match: {safe_regex: {google_re2: {}, regex: .+}}
-            - single_predicate:
-                input:
-                  name: sni
-                  typed_config: {'@type': type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.ServerNameInput}
-                value_match: {safe_regex: {google_re2: {}, regex: '(8080|p-8080|http\.8080\.payments\.default)?'}}
-            - single_predicate:
-                input:
-                  name: alpn
-                  typed_config:
-                    '@type': type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.ApplicationProtocolInput
-                value_match: {safe_regex: {google_re2: {}, regex: .+}}
-        on_match:
-          action:
-            name: port|8080
-            typed_config: {'@type': type.googleapis.com/google.protobuf.StringValue, value: port|8080}
+            on_match:
+              action:
+                name: port|8080
+                typed_config: {'@type': type.googleapis.com/google.protobuf.StringValue, value: port|8080}
   per_connection_buffer_limit_bytes: 131072
   listener_filters:
   - name: envoy.filters.listener.tls_inspector
@@ -154,6 +179,19 @@ Listener/out-tcp|c1-eth0:
       socket_address: {address: '::1', port_value: 15002, network_namespace_filepath: /run/portolan/netns/c1-eth0}
   stat_prefix: out_tcp
   filter_chains: [{$ref: parts/filter-chains/out_tcp/tcp}]
+  filter_chain_matcher:
+    matcher_tree:
+      input:
+        name: address
+        typed_config: {'@type': type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.DestinationIPInput}
+      custom_match:
+        name: ranges
+        typed_config:
+          '@type': type.googleapis.com/xds.type.matcher.v3.IPMatcher
+          range_matchers:
+          - ranges: [{address_prefix: 198.18.0.0, prefix_len: 15}, {address_prefix: 'fd70:6f72:746f::', prefix_len: 64}]
+            on_match:
+              action: {name: tcp, typed_config: {'@type': type.googleapis.com/google.protobuf.StringValue, value: tcp}}
   per_connection_buffer_limit_bytes: 131072
   listener_filters:
   - name: envoy.filters.listener.original_dst

@@ -22,9 +22,6 @@ port|8080:
     - match:
         prefix: /
         headers:
-        - name: x-portolan-sni
-          string_match: {safe_regex: {regex: '(8080|p-8080|http\.8080\.payments\.default)?'}}
-          treat_missing_header_as_empty: true
         - {name: x-portolan-request, string_match: {safe_regex: {regex: 'HTTP/1\.1\|(GET|HEAD|OPTIONS)\|0?'}}}
       route:
         cluster: app|c1-eth0|8080
@@ -36,13 +33,7 @@ port|8080:
           retriable_headers: [{name: x-portolan-unanswered, present_match: true}]
       request_headers_to_remove: [x-portolan-sni, x-portolan-request]
       response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
-    - match:
-        prefix: /
-        headers:
-        - name: x-portolan-sni
-          string_match: {safe_regex: {regex: '(8080|p-8080|http\.8080\.payments\.default)?'}}
-          treat_missing_header_as_empty: true
-        - {name: x-portolan-request, string_match: {prefix: HTTP/2|}}
+    - match: {prefix: /, headers: [{name: x-portolan-request, string_match: {prefix: HTTP/2|}}]}
       route:
         cluster: app|c1-eth0|8080
         timeout: 0s
@@ -53,26 +44,10 @@ port|8080:
       request_headers_to_remove: [x-portolan-sni, x-portolan-request]
       response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
       request_body_buffer_limit: "1048576"
-    - match:
-        prefix: /
-        headers:
-        - name: x-portolan-sni
-          string_match: {safe_regex: {regex: '(8080|p-8080|http\.8080\.payments\.default)?'}}
-          treat_missing_header_as_empty: true
+    - match: {prefix: /}
       route: {cluster: app|c1-eth0|8080, timeout: 0s}
       request_headers_to_remove: [x-portolan-sni, x-portolan-request]
       response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
-    - match: {prefix: /}
-      direct_response:
-        status: 421
-        body: {inline_string: "portolan: this request is for another port or another service\n"}
-      typed_per_filter_config:
-        access|c1-eth0|8080|td.test|http: {'@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute}
-        access|c1-eth0|8080|td.test|limit: {'@type': type.googleapis.com/envoy.config.route.v3.FilterConfig, disabled: true}
-      response_headers_to_add:
-      - header: {key: x-portolan-reason, value: wrong port or service}
-        append_action: OVERWRITE_IF_EXISTS_OR_ADD
-      - {header: {key: x-portolan-not-delivered, value: "1"}, append_action: OVERWRITE_IF_EXISTS_OR_ADD}
   - name: other
     domains: ['*']
     routes:
@@ -126,9 +101,6 @@ port|8080:
     - match:
         prefix: /
         headers:
-        - name: x-portolan-sni
-          string_match: {safe_regex: {regex: '(8080|p-8080|http\.8080\.payments\.default)?'}}
-          treat_missing_header_as_empty: true
         - {name: x-portolan-request, string_match: {safe_regex: {regex: 'HTTP/1\.1\|(GET|HEAD|OPTIONS)\|0?'}}}
       route:
         cluster: app|c1-eth0|8080
@@ -140,13 +112,7 @@ port|8080:
           retriable_headers: [{name: x-portolan-unanswered, present_match: true}]
       request_headers_to_remove: [x-portolan-sni, x-portolan-request]
       response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
-    - match:
-        prefix: /
-        headers:
-        - name: x-portolan-sni
-          string_match: {safe_regex: {regex: '(8080|p-8080|http\.8080\.payments\.default)?'}}
-          treat_missing_header_as_empty: true
-        - {name: x-portolan-request, string_match: {prefix: HTTP/2|}}
+    - match: {prefix: /, headers: [{name: x-portolan-request, string_match: {prefix: HTTP/2|}}]}
       route:
         cluster: app|c1-eth0|8080
         timeout: 0s
@@ -157,22 +123,21 @@ port|8080:
       request_headers_to_remove: [x-portolan-sni, x-portolan-request]
       response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
       request_body_buffer_limit: "1048576"
-    - match:
-        prefix: /
-        headers:
-        - name: x-portolan-sni
-          string_match: {safe_regex: {regex: '(8080|p-8080|http\.8080\.payments\.default)?'}}
-          treat_missing_header_as_empty: true
+    - match: {prefix: /}
       route: {cluster: app|c1-eth0|8080, timeout: 0s}
       request_headers_to_remove: [x-portolan-sni, x-portolan-request]
       response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
+---
+unknown:
+  name: unknown
+  virtual_hosts:
+  - name: any
+    domains: ['*']
+    routes:
     - match: {prefix: /}
       direct_response:
         status: 421
         body: {inline_string: "portolan: this request is for another port or another service\n"}
-      typed_per_filter_config:
-        access|c1-eth0|8080|td.test|http: {'@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute}
-        access|c1-eth0|8080|td.test|limit: {'@type': type.googleapis.com/envoy.config.route.v3.FilterConfig, disabled: true}
       response_headers_to_add:
       - header: {key: x-portolan-reason, value: wrong port or service}
         append_action: OVERWRITE_IF_EXISTS_OR_ADD
@@ -199,13 +164,7 @@ port|9090:
       response_headers_to_add:
       - header: {key: x-portolan-reason, value: 'protocol: upgrade with a body'}
         append_action: OVERWRITE_IF_EXISTS_OR_ADD
-    - match:
-        prefix: /
-        headers:
-        - name: x-portolan-sni
-          string_match: {safe_regex: {regex: '(9090|p-9090|http\.9090\.payments\.default)?'}}
-          treat_missing_header_as_empty: true
-        - {name: x-portolan-request, string_match: {prefix: HTTP/2|}}
+    - match: {prefix: /, headers: [{name: x-portolan-request, string_match: {prefix: HTTP/2|}}]}
       route:
         cluster: app|c1-eth0|9090
         timeout: 0s
@@ -216,26 +175,10 @@ port|9090:
       request_headers_to_remove: [x-portolan-sni, x-portolan-request]
       response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
       request_body_buffer_limit: "1048576"
-    - match:
-        prefix: /
-        headers:
-        - name: x-portolan-sni
-          string_match: {safe_regex: {regex: '(9090|p-9090|http\.9090\.payments\.default)?'}}
-          treat_missing_header_as_empty: true
+    - match: {prefix: /}
       route: {cluster: app|c1-eth0|9090, timeout: 0s}
       request_headers_to_remove: [x-portolan-sni, x-portolan-request]
       response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
-    - match: {prefix: /}
-      direct_response:
-        status: 421
-        body: {inline_string: "portolan: this request is for another port or another service\n"}
-      typed_per_filter_config:
-        access|c1-eth0|9090|td.test|http: {'@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute}
-        access|c1-eth0|9090|td.test|limit: {'@type': type.googleapis.com/envoy.config.route.v3.FilterConfig, disabled: true}
-      response_headers_to_add:
-      - header: {key: x-portolan-reason, value: wrong port or service}
-        append_action: OVERWRITE_IF_EXISTS_OR_ADD
-      - {header: {key: x-portolan-not-delivered, value: "1"}, append_action: OVERWRITE_IF_EXISTS_OR_ADD}
   - name: other
     domains: ['*']
     routes:
@@ -286,13 +229,7 @@ port|9090:
       response_headers_to_add:
       - header: {key: x-portolan-reason, value: 'protocol: upgrade with a body'}
         append_action: OVERWRITE_IF_EXISTS_OR_ADD
-    - match:
-        prefix: /
-        headers:
-        - name: x-portolan-sni
-          string_match: {safe_regex: {regex: '(9090|p-9090|http\.9090\.payments\.default)?'}}
-          treat_missing_header_as_empty: true
-        - {name: x-portolan-request, string_match: {prefix: HTTP/2|}}
+    - match: {prefix: /, headers: [{name: x-portolan-request, string_match: {prefix: HTTP/2|}}]}
       route:
         cluster: app|c1-eth0|9090
         timeout: 0s
@@ -303,39 +240,10 @@ port|9090:
       request_headers_to_remove: [x-portolan-sni, x-portolan-request]
       response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
       request_body_buffer_limit: "1048576"
-    - match:
-        prefix: /
-        headers:
-        - name: x-portolan-sni
-          string_match: {safe_regex: {regex: '(9090|p-9090|http\.9090\.payments\.default)?'}}
-          treat_missing_header_as_empty: true
+    - match: {prefix: /}
       route: {cluster: app|c1-eth0|9090, timeout: 0s}
       request_headers_to_remove: [x-portolan-sni, x-portolan-request]
       response_headers_to_remove: [x-portolan-not-delivered, x-portolan-reason]
-    - match: {prefix: /}
-      direct_response:
-        status: 421
-        body: {inline_string: "portolan: this request is for another port or another service\n"}
-      typed_per_filter_config:
-        access|c1-eth0|9090|td.test|http: {'@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute}
-        access|c1-eth0|9090|td.test|limit: {'@type': type.googleapis.com/envoy.config.route.v3.FilterConfig, disabled: true}
-      response_headers_to_add:
-      - header: {key: x-portolan-reason, value: wrong port or service}
-        append_action: OVERWRITE_IF_EXISTS_OR_ADD
-      - {header: {key: x-portolan-not-delivered, value: "1"}, append_action: OVERWRITE_IF_EXISTS_OR_ADD}
----
-unknown:
-  name: unknown
-  virtual_hosts:
-  - name: any
-    domains: ['*']
-    routes:
-    - match: {prefix: /}
-      direct_response: {status: 503, body: {inline_string: "portolan: this pod does not serve the port\n"}}
-      response_headers_to_add:
-      - header: {key: x-portolan-reason, value: pod does not serve the port}
-        append_action: OVERWRITE_IF_EXISTS_OR_ADD
-      - {header: {key: x-portolan-not-delivered, value: "1"}, append_action: OVERWRITE_IF_EXISTS_OR_ADD}
 ---
 http:
   name: http
