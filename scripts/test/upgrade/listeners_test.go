@@ -35,7 +35,7 @@ peers:
   - {service: exported.shop, ports: [5432], cleartext: true, cleartextPort: 15432}
 `
 
-// An upgrade and a rollback change no listener of a running Envoy, and remove no cluster that one could name. A listener whose
+// An upgrade and a rollback change no listener of a running Envoy, and remove no cluster that one names. A listener whose
 // inputs have changed in between is replaced. The test omits only the listener for mirrored requests.
 func TestListenersOverRelease(t *testing.T) {
 	for _, tt := range []struct {
@@ -48,11 +48,12 @@ func TestListenersOverRelease(t *testing.T) {
 		t.Run(tt.servicesPort, func(t *testing.T) {
 			config := filepath.Join(createCA(t), "federation.yaml")
 			c := startAllListeners(t, tt.from, config, tt.servicesPort, tt.kinds)
-			before, clusters := c.dumpListeners(t), c.listClusters(t)
+			before := c.dumpListeners(t)
+			clusters := c.listNamedClusters(t, before)
 			c.replaceRegistrar(t, tt.to)
 			c.checkChangedListeners(t, before)
-			if after := c.listClusters(t); slices.ContainsFunc(clusters, func(name string) bool { return !slices.Contains(after, name) }) {
-				t.Errorf("Envoy had the clusters %q, and has only %q", clusters, after)
+			if after := c.listNamedClusters(t, before); len(after) == 0 || !slices.Equal(after, clusters) {
+				t.Errorf("Envoy had the clusters %q, and now has %q", clusters, after)
 			}
 
 			must(t, c.Registrar.Stop(t.Context()))
@@ -77,16 +78,19 @@ func listChangedListeners(before, after map[string]any) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(before)), func(name string) bool { return reflect.DeepEqual(before[name], after[name]) })
 }
 
-// listClusters returns the names of Envoy's clusters, except those of the pod that dumpListeners adds.
-func (c *cluster) listClusters(t *testing.T) (names []string) {
+// listNamedClusters returns those of Envoy's clusters that a result of dumpListeners names, sorted.
+func (c *cluster) listNamedClusters(t *testing.T, listeners map[string]any) (names []string) {
 	t.Helper()
+	text, err := json.Marshal(listeners)
+	must(t, err)
 	page, err := c.EnvoyAdmin(t.Context(), "/clusters")
 	must(t, err)
 	for line := range strings.Lines(page) {
-		if name, _, ok := strings.Cut(line, "::added_via_api::"); ok && !strings.Contains(name, "/sa/last") {
+		if name, _, ok := strings.Cut(line, "::added_via_api::"); ok && strings.Contains(string(text), `"`+name+`"`) {
 			names = append(names, name)
 		}
 	}
+	slices.Sort(names)
 	return names
 }
 

@@ -2,8 +2,10 @@ package upgrade
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"net"
+	"os/exec"
 	"strconv"
 	"strings"
 	"testing"
@@ -76,6 +78,13 @@ func (n *streamNode) awaitEnvoy(t *testing.T, envoy *node.Process) {
 	n.Envoy = envoy
 }
 
+func (n *streamNode) checkStatus(t *testing.T, want string) {
+	t.Helper()
+	if out, err := exec.CommandContext(t.Context(), n.Binary("registrar"), "status").CombinedOutput(); !strings.Contains(string(out), want) {
+		t.Errorf("the status lacks %q (%v):\n%s", want, err, out)
+	}
+}
+
 // beginDrain returns while the Envoy still has connections.
 func (n *streamNode) beginDrain(t *testing.T, envoy *node.Process) {
 	t.Helper()
@@ -106,6 +115,7 @@ func TestStreamsOverRelease(t *testing.T) {
 		n.replaceRegistrar(t, otherRelease) // a restart must not end the wait
 		nodetest.AddPod(t, n.Node, newServingPod(shop, "late", nil))
 		n.awaitWaiting(t, third)
+		n.checkStatus(t, "it waits for a registrar of its own release")
 	})
 	n.callDuring(t, "the registrar is rolled back", func() {
 		n.replaceRegistrar(t, today)
@@ -138,5 +148,6 @@ func TestWaitingEnvoyTakesOver(t *testing.T) {
 	held = append(held, n.holdAllStreams(t)...)
 	n.switchRegistrar(t, "the registrar is upgraded last", otherRelease)
 	n.checkChangedListeners(t, original)
+	n.checkStatus(t, fmt.Sprintf("it keeps %d listeners of another release", len(original)))
 	checkOpen(t, "at the end", held)
 }

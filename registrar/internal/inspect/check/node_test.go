@@ -78,7 +78,7 @@ func TestNodeChecks(t *testing.T) {
 	}
 }
 
-func TestEnvoyWarnsOfUnusedSubscriptions(t *testing.T) {
+func TestEnvoyWarnings(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		envoy status.Envoy
@@ -88,10 +88,17 @@ func TestEnvoyWarnsOfUnusedSubscriptions(t *testing.T) {
 		{status.Envoy{Unused: model.MaxUnusedSubscriptions + 1, Other: true}, nil},
 		{status.Envoy{Unused: model.MaxUnusedSubscriptions + 1}, []string{
 			"it remembers 20001 deleted names, and the limit is 20000: calls keep working, but only a new Envoy frees that memory: " +
-				"when long connections may close, replace Envoy by deleting the data plane pod on node1",
+				"replace Envoy by deleting the data plane pod on node1",
 		}},
+		{status.Envoy{Release: "v1", Kept: 2}, nil},
+		{status.Envoy{Release: "v2", Kept: 2, Draining: true}, nil},
+		{status.Envoy{Release: "v2", Kept: 2}, []string{
+			"it started during a rollout, and keeps 2 listeners of another release: calls work, but lack this release's changes: " +
+				"replace Envoy by deleting the data plane pod on node1",
+		}},
+		{status.Envoy{Release: "v3", Waiting: "why"}, []string{"a new Envoy is not ready: why: let the registrar's rollout finish, or run both from the same image"}},
 	} {
-		got := checkEnvoy(NodeFacts{Status: status.Document{Node: "node1", Envoy: []status.Envoy{tt.envoy}}})
+		got := checkEnvoy(NodeFacts{Status: status.Document{Node: "node1", Version: "v2", Envoy: []status.Envoy{tt.envoy}}})
 		if d := cmp.Diff(tt.want, listMessages(got.Warnings)); d != "" || len(got.Problems) > 0 {
 			t.Errorf("%+v has the problems %v, and the warnings -want +got:\n%s", tt.envoy, got.Problems, d)
 		}

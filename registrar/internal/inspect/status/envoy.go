@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -24,6 +25,12 @@ type Envoy struct {
 	Other bool `json:"other,omitempty"`
 	// Admin is the path of the Envoy's admin interface.
 	Admin string `json:"admin,omitempty"`
+	// Release is the version of Portolan that started the Envoy, or empty for v0.6.0.
+	Release string `json:"release,omitempty"`
+	// Waiting says why a new Envoy gets no listeners from this registrar.
+	Waiting string `json:"waiting,omitempty"`
+	// Kept is the number of listeners that the Envoy keeps from another release than this registrar's.
+	Kept int `json:"kept,omitempty"`
 	// Draining is true if another Envoy has replaced this Envoy. Left lists what still uses it.
 	Draining bool             `json:"draining,omitempty"`
 	Left     []model.EnvoyUse `json:"left,omitempty"`
@@ -40,8 +47,13 @@ func (doc Document) printEnvoys(t io.Writer) {
 			who = "not this node's Envoy:"
 		}
 		printParagraph(t, fmt.Sprintf("%s %s (%s): %s stream since %s, %d pending", who, e.Node, e.Agent, e.Stream, e.Since.Format(time.RFC3339), e.Pending))
-		if e.Draining {
+		switch {
+		case e.Draining:
 			printParagraph(t, "  another Envoy has replaced it; "+doc.describeUses(e.Left))
+		case e.Waiting != "":
+			printParagraph(t, "  "+e.Waiting)
+		case e.Kept > 0:
+			printParagraph(t, "  it keeps "+text.FormatCount(e.Kept, "listener")+" of another release")
 		}
 	}
 	for _, e := range doc.OldEnvoys {

@@ -54,7 +54,10 @@ type StreamStatus struct {
 	Envoy bool
 	// Admin is the path of its admin interface, empty if unknown.
 	Admin string
-	Since time.Time
+	// Release and Kept are as in Envoy. Waiting is Envoy.Missing while an ADS stream waits for a registrar of its release.
+	Release, Waiting string
+	Kept             int
+	Since            time.Time
 	// Types that the stream subscribes to, in order of their kind.
 	Types []TypeStatus
 }
@@ -103,6 +106,10 @@ func (cl *client) statusLocked() StreamStatus {
 	out := StreamStatus{
 		ID: cl.id, Service: cl.service, Peer: cl.peer, Since: cl.since,
 		Node: cl.node.GetId(), Agent: formatUserAgent(cl.node), Envoy: cl.node != nil && cl.isLocalEnvoyLocked(), Admin: cl.admin,
+		Release: cl.release, Kept: cl.subs[Listener].countKept(),
+	}
+	if cl.service == ADS && !cl.draining && cl.awaitsReleaseLocked() {
+		out.Waiting = cl.describeRelease()
 	}
 	for _, sub := range cl.subs {
 		if sub == nil {
