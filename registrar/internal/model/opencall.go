@@ -15,6 +15,8 @@ type OpenCall struct {
 	CallerID string
 	// ByHostname is set for a call to a mesh hostname, and not to a Kubernetes Service or a pod IP.
 	ByHostname bool
+	// IsRawTCP is set if Envoy forwards the connection without parsing it.
+	IsRawTCP bool
 	// Method, Path and OverridesMethod describe a request, as in access.Call. They are empty for raw TCP, and so is a very long Path.
 	Method, Path    string
 	OverridesMethod bool
@@ -23,6 +25,8 @@ type OpenCall struct {
 	// AppLocal and App are the addresses of Envoy's connection to the application. They are zero for HTTP,
 	// where that connection may already carry another request.
 	AppLocal, App netip.AddrPort
+	// InOldEnvoy is set if the report comes from an Envoy that has been replaced.
+	InOldEnvoy bool
 	// At is when Envoy created the report.
 	At time.Time
 }

@@ -72,13 +72,13 @@ func (t *exportTable) setCleartext(b *batch.Batch) {
 	for _, peer := range t.routed {
 		b.Put(cache.Route, resource.CleartextRoutesName(peer), resource.CleartextRoutes(peer, hosts[peer]))
 	}
-	for _, number := range t.cleartext {
+	for number := range t.cleartext {
 		if listeners[number] == nil {
 			b.Delete(cache.Key{Kind: cache.Listener, Name: resource.CleartextListener(number)})
 		}
 	}
-	t.cleartext = slices.Sorted(maps.Keys(listeners))
-	for _, number := range t.cleartext {
+	t.cleartext = listeners
+	for _, number := range slices.Sorted(maps.Keys(listeners)) {
 		built, inputs, err := t.buildCleartext(number, listeners[number])
 		if err != nil {
 			t.log.Error("cannot build a cleartext ingress listener; Envoy keeps the previous version", "port", number, "error", err)

@@ -42,10 +42,11 @@ type exportTable struct {
 	names map[model.ServiceKey][]string
 	// stale is set if the ingress in the cache is out of date.
 	stale bool
-	// cleartext holds the cleartext ingress ports, and routed the peers that have a route table there. Both are
-	// sorted.
-	cleartext []uint16
+	// cleartext holds the cleartext ingress ports, and routed the peers that have a route table there, sorted.
+	cleartext map[uint16]*cleartextListener
 	routed    []string
+	// withdrawn holds the access filters that an old Envoy keeps for withdrawn exports, by name.
+	withdrawn map[string]withdrawnFilter
 	// changed are the services that Exports must receive.
 	changed map[model.ServiceKey]pendingOffer
 	// kick wakes runExports.

@@ -6,6 +6,7 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 
+	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/batch"
@@ -77,7 +78,11 @@ func (t *podTable) buildAccessFilters(b *batch.Batch, pod model.Pod, rp resource
 			if resource.FindAudience(rp, name) != a {
 				continue
 			}
-			if f, ok := resource.AccessFilter(admitted, rule, name); ok {
+			applied := rule
+			if t.exports.withdrawn[name].isClosed && resource.IsWithdrawn(rp, name) {
+				applied = access.Rule{{Port: access.OtherPorts}}
+			}
+			if f, ok := resource.AccessFilter(admitted, applied, name); ok {
 				b.Put(cache.Extension, name, f)
 			}
 		}

@@ -30,3 +30,9 @@ func (r *recent[K]) add(key K, now time.Time) (since time.Time, added bool) {
 	r.added[key] = now
 	return now, true
 }
+
+func (r *recent[K]) remove(key K) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.added, key)
+}

@@ -1,8 +1,11 @@
-// Package revoke resets the open mesh connections of callers that a pod's access rule no longer admits.
+// Package revoke resets the open mesh connections that the mesh would no longer admit.
 //
 // Envoy applies a changed rule only to new connections and requests, but it reports every open connection and stream
-// periodically. Each report is judged by the pod's current rule, so a restart of the registrar or a draining Envoy
-// needs no special handling. Package attach resets plaintext connections.
+// periodically. Each report is judged by the pod's current rule, so a restart of the registrar needs no special
+// handling. Package attach resets plaintext connections.
+//
+// Envoy itself closes the connections of a filter chain that was removed or changed, but an old Envoy ignores changed
+// listeners. Its reports are therefore also judged by the pod's current ports and exports.
 package revoke
 
 import (
@@ -23,6 +26,9 @@ const (
 	maxReportAge = 2 * time.Second
 	// minReportGap separates two rounds of reports on one connection. It is half of Envoy's interval.
 	minReportGap = 5 * time.Second
+	// drainDelay is how long an old Envoy keeps a call that has lost its filter chain. With the wait for the next report, that is
+	// no shorter than Envoy's default drain time.
+	drainDelay = 25 * time.Second
 	// forgetDelay is how long late reports and failures are remembered.
 	forgetDelay = time.Minute
 )
@@ -43,6 +49,8 @@ type Config struct {
 	TrustDomain string
 	// FindPod returns the attached pod whose Netns is this path.
 	FindPod func(netns string) (model.Pod, bool)
+	// IsServed reports whether the pod's current listeners have a filter chain for a call like this one.
+	IsServed func(model.OpenCall) bool
 	// Reset is connection.ResetOne.
 	Reset func(netns string, local, remote netip.AddrPort) (found bool, err error)
 	// Block is inbound.Block. It replaces Reset on a kernel without INET_DIAG_DESTROY.
@@ -60,6 +68,8 @@ type Revoker struct {
 	// late holds the refused calls whose report was late, and failed the pods in which a reset has failed.
 	late   recent[socket]
 	failed recent[model.AttachmentKey]
+	// unserved holds the calls in old Envoys that have lost their filter chain.
+	unserved recent[socket]
 }
 
 // socket identifies a caller's mTLS connection.
@@ -68,15 +78,19 @@ type socket struct {
 	client, local netip.AddrPort
 }
 
+func findSocket(call model.OpenCall) socket {
+	return socket{call.Netns, call.CallerID, call.Client, call.Local}
+}
+
 // New returns a Revoker.
 func New(cfg Config) *Revoker { return &Revoker{cfg: cfg} }
 
-// Review resets the connections of the calls that their pod's rule refuses. It blocks while it resets them. A
-// connection that it fails to reset is reported again, so there is no retry.
+// Review resets the connections of the calls that their pod's rule refuses, or that have drained. It blocks while it resets
+// them. A connection that it fails to reset is reported again, so there is no retry.
 func (r *Revoker) Review(calls []model.OpenCall) {
 	for _, call := range calls {
 		pod, ok := r.cfg.FindPod(call.Netns)
-		if !ok || r.isRefused(pod, call) && r.isCurrent(call) && r.resetCall(pod, call) {
+		if !ok || (r.isRefused(pod, call) || r.hasDrained(call)) && r.isCurrent(call) && r.resetCall(pod, call) {
 			continue
 		}
 		if r.cfg.OnOpen != nil {
@@ -99,6 +113,20 @@ func (r *Revoker) isRefused(pod model.Pod, call model.OpenCall) bool {
 	return !pod.Access.Unknown && d.Result == access.Refused && !d.Entry.Callers.AllowsEveryIdentity()
 }
 
+// hasDrained reports whether an Envoy that takes changed listeners would have closed the call by now.
+func (r *Revoker) hasDrained(call model.OpenCall) bool {
+	if !call.InOldEnvoy {
+		return false
+	}
+	if r.cfg.IsServed(call) {
+		r.unserved.remove(findSocket(call))
+		return false
+	}
+	now := r.cfg.Now()
+	first, _ := r.unserved.add(findSocket(call), now)
+	return now.Sub(first) >= drainDelay
+}
+
 // isCurrent reports whether the call's connection is likely to be still open. A late report counts if an earlier round
 // was late too. Otherwise a connection would never be reset on an overloaded node.
 func (r *Revoker) isCurrent(call model.OpenCall) bool {
@@ -106,7 +134,7 @@ func (r *Revoker) isCurrent(call model.OpenCall) bool {
 	if now.Sub(call.At) <= maxReportAge {
 		return true
 	}
-	first, _ := r.late.add(socket{call.Netns, call.CallerID, call.Client, call.Local}, now)
+	first, _ := r.late.add(findSocket(call), now)
 	return now.Sub(first) >= minReportGap
 }
 
@@ -142,7 +170,7 @@ func (r *Revoker) reportFailure(pod model.Pod, call model.OpenCall, err error) {
 	if _, added := r.failed.add(pod.Key, r.cfg.Now()); !added {
 		return
 	}
-	message := "a caller that the access rule refuses still has an open connection, which could not be reset (" + err.Error() +
+	message := "a caller that the access rule or the pod's ports no longer admit still has an open connection, which could not be reset (" + err.Error() +
 		"): restart the pod to close it"
 	r.cfg.Log.Warn("cannot reset a connection of a revoked caller", "pod", pod.Namespace+"/"+pod.Name, "port", call.Port, "caller", call.CallerID, "hint", message)
 	if r.cfg.Reporter != nil {

@@ -24,6 +24,8 @@ type fixture struct {
 	pod      model.Pod
 	now      time.Time
 	resetErr error
+	// isUnserved is the opposite of Config.IsServed.
+	isUnserved bool
 
 	mu      sync.Mutex
 	actions []string
@@ -38,8 +40,9 @@ func newFixture(t *testing.T, text string) *fixture {
 	f := &fixture{pod: model.Pod{Netns: "/pod", Access: model.PodAccess{Rule: rule}}, now: time.Unix(1e9, 0)}
 	f.Revoker = New(Config{
 		TrustDomain: "mesh.example", Reporter: f, Log: slog.New(slog.DiscardHandler), Now: func() time.Time { return f.now },
-		FindPod: func(netns string) (model.Pod, bool) { return f.pod, netns == f.pod.Netns },
-		OnOpen:  func(model.Pod, model.OpenCall) { f.record("open") },
+		FindPod:  func(netns string) (model.Pod, bool) { return f.pod, netns == f.pod.Netns },
+		IsServed: func(model.OpenCall) bool { return !f.isUnserved },
+		OnOpen:   func(model.Pod, model.OpenCall) { f.record("open") },
 		Reset: func(_ string, local, remote netip.AddrPort) (bool, error) {
 			f.record(fmt.Sprintf("reset %d-%d", local.Port(), remote.Port()))
 			return f.resetErr == nil, f.resetErr
@@ -149,6 +152,27 @@ func TestLateReports(t *testing.T) {
 	f.checkReview(t, call, "open")
 	if n := len(f.late.added); n != 1 {
 		t.Errorf("%d late reports are remembered, want 1", n)
+	}
+}
+
+// An old Envoy keeps a call without a filter chain for the drain time, which begins again if the chain returns meanwhile.
+// Any other Envoy closes such a call itself.
+func TestUnservedCalls(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, "*=mesh")
+	for _, step := range []struct {
+		isUnserved, inOldEnvoy bool
+		reports                int
+		want                   string
+	}{
+		{true, false, 5, "open"}, {false, true, 5, "open"}, {true, true, 3, "open"}, {false, true, 1, "open"}, {true, true, 3, "open"}, {true, true, 1, resetCaller},
+	} {
+		for range step.reports {
+			f.now, f.isUnserved = f.now.Add(10*time.Second), step.isUnserved
+			call := f.newCall()
+			call.InOldEnvoy = step.inOldEnvoy
+			f.checkReview(t, call, step.want)
+		}
 	}
 }
 

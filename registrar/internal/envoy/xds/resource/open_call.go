@@ -98,7 +98,7 @@ func parseOpenCall(entry *datav3.AccessLogCommon) (model.OpenCall, bool) {
 		local, _ := netip.ParseAddrPort(entry.GetCustomTags()[socketTag])
 		call.Netns, call.Local = netns, unmap(local)
 	}
-	if entry.GetAccessLogType() == datav3.AccessLogType_TcpPeriodic {
+	if call.IsRawTCP = entry.GetAccessLogType() == datav3.AccessLogType_TcpPeriodic; call.IsRawTCP {
 		app, _ := netip.ParseAddrPort(entry.GetCustomTags()[applicationTag])
 		call.AppLocal, call.App = parseAddress(entry.GetUpstreamLocalAddress()), unmap(app)
 	}

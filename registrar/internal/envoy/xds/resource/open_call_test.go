@@ -43,6 +43,7 @@ func TestParseOpenCalls(t *testing.T) {
 		Client: netip.MustParseAddrPort("10.1.0.3:40000"), Local: netip.MustParseAddrPort("10.1.0.2:15008"),
 	}
 	tcp := http
+	tcp.IsRawTCP = true
 	tcp.AppLocal, tcp.App = netip.MustParseAddrPort("[fd00::2]:40001"), netip.MustParseAddrPort("[fd00::2]:5432")
 	for kind, want := range map[string]model.OpenCall{"TcpPeriodic": tcp, "DownstreamPeriodic": http} {
 		if got := resource.ParseOpenCalls(editReport(t, "TcpPeriodic", kind)); len(got) != 1 || got[0] != want {

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -60,13 +61,17 @@ func (s accessLogService) logFailure(err error) {
 	}
 }
 
-// forwardMessages sends the stream's messages to out until the stream is closed.
+// forwardMessages sends the stream's messages to out until the stream is closed. Each gets the identifier, which Envoy sends
+// only in the first.
 func forwardMessages(str accesslogv3.AccessLogService_StreamAccessLogsServer, out chan<- *accesslogv3.StreamAccessLogsMessage) error {
+	var identifier *accesslogv3.StreamAccessLogsMessage_Identifier
 	for {
 		m, err := str.Recv()
 		if err != nil {
 			return err
 		}
+		identifier = cmp.Or(m.GetIdentifier(), identifier)
+		m.Identifier = identifier
 		select {
 		case out <- m:
 		case <-str.Context().Done():
