@@ -141,7 +141,7 @@ func (r *runner) confirmReplacement() error {
 		"  - New connections between pods fail until both of their nodes have new certificates.\n"+
 		"  - A node that cannot reach the signer is cut off, and keeps trusting the old root.\n"+
 		"  - Calls to and from federated meshes fail until they have the new root. They trust the old root until they remove it.\n"+
-		"  - Open connections stay open, including an attacker's. Restart Envoy to close them.\n")
+		"  - Open connections stay open, including an attacker's. To close them, replace each Envoy and run `reconnect --outdated`.\n")
 	if !r.Confirmed {
 		return errors.New("nothing was changed: add --yes to replace the CA now")
 	}
