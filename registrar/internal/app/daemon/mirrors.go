@@ -1,9 +1,6 @@
 package daemon
 
-import (
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/admin"
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/mirrorloss"
-)
+import "github.com/portolan-mesh/portolan/registrar/internal/envoy/mirrorloss"
 
 // monitorMirrors sets d.routes.mirrors, unless Envoy's counters are not read.
 func monitorMirrors(d *daemon) {
@@ -11,7 +8,7 @@ func monitorMirrors(d *daemon) {
 		return
 	}
 	d.routes.mirrors = mirrorloss.New(mirrorloss.Config{
-		ReadCounters: admin.Socket(d.cfg.Cluster.EnvoyAdmin).UsedCounters, Log: d.componentLogger("mirrors"),
+		ReadCounters: d.envoys.UsedCounters, Log: d.componentLogger("mirrors"),
 		ListNamespaces: d.routes.Mirroring.List, ListRoutes: d.routes.Mirroring.ListRoutes,
 	})
 	d.metrics.MustRegister(d.routes.mirrors)

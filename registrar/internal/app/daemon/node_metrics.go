@@ -45,6 +45,17 @@ func (c *metricsConfig) listen(ctx context.Context) (net.Listener, error) {
 	return nodemetrics.Limit(l), nil
 }
 
+// newMeasuredEnvoys returns the Envoys that all readers of Envoy's statistics share.
+func newMeasuredEnvoys(d *daemon) *nodemetrics.Envoys {
+	list := func() (connected []nodemetrics.Connected) {
+		for _, e := range d.cache.Envoys() {
+			connected = append(connected, nodemetrics.Connected{Admin: e.Admin, Draining: e.Draining, Behind: e.Behind})
+		}
+		return connected
+	}
+	return nodemetrics.NewEnvoys(d.cfg.Cluster.EnvoyAdmin, list, d.componentLogger("metrics"))
+}
+
 // newCallMeter returns the meter that all readers of the call metrics share.
 func newCallMeter(d *daemon) *nodemetrics.Meter {
 	take := func() []model.RefusedDials {
@@ -60,7 +71,7 @@ func (d *daemon) serveNodeMetrics(ctx context.Context) {
 	}
 	log := d.componentLogger("metrics")
 	handler := nodemetrics.New(nodemetrics.Config{
-		Own: d.metrics, DNS: d.cfg.Metrics.DNS, Envoy: d.cfg.Cluster.EnvoyAdmin, TrustDomain: d.cfg.Mesh.TrustDomain, Log: log,
+		Own: d.metrics, DNS: d.cfg.Metrics.DNS, Envoy: d.cfg.Cluster.EnvoyAdmin, Envoys: d.envoys, TrustDomain: d.cfg.Mesh.TrustDomain, Log: log,
 		Access: d.newCollectors().Access.NewMetrics(), ResolveAddress: d.publisher.FindHTTPPort, Meter: d.meter,
 	})
 	mux := http.NewServeMux()

@@ -1,6 +1,8 @@
 package daemon
 
 import (
+	"maps"
+	"slices"
 	"sync"
 
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/service/accesslog/v3"
@@ -8,6 +10,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/rtds"
+	"github.com/portolan-mesh/portolan/registrar/internal/pod/usage"
 	"github.com/portolan-mesh/portolan/registrar/internal/record"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/otlp"
 )
@@ -26,6 +29,9 @@ type records struct {
 	mu       sync.Mutex
 	watched  map[string]record.Shares
 	counting podCounting
+	// limits and held are by attachment ID.
+	limits map[string]uint32
+	held   map[string]usage.Held
 	// hasLimits is false until the pods are restored. An earlier layer would remove the limits that Envoy has kept.
 	hasLimits bool
 }
@@ -36,6 +42,7 @@ func newRecords(d *daemon) (*records, error) {
 		return nil, err
 	}
 	r := &records{trustDomain: d.cfg.Mesh.TrustDomain, runtime: rtds.NewLayer(), exporter: exporter, node: d.cfg.Telemetry.buildSelection()}
+	r.limits = map[string]uint32{}
 	r.consumers = append(r.consumers, exporter.Consume)
 	d.shares = append(d.shares, exporter.ListExcesses)
 	return r, nil
@@ -48,19 +55,38 @@ func (r *records) selectPods(pods map[string]record.Shares) error {
 
 // setLimits implements usage.Config.SetLimits.
 func (r *records) setLimits(changed map[string]uint32) error {
-	parts := make(map[string]*runtimev3.Runtime, len(changed))
-	for id, limit := range changed {
-		if parts[id] = nil; limit > 0 {
-			parts[id] = resource.BuildConnectionLimit(id, limit)
-		}
-	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if err := r.runtime.SetParts(parts); err != nil || r.hasLimits {
+	for id, limit := range changed {
+		if r.limits[id] = limit; limit == 0 {
+			delete(r.limits, id)
+		}
+	}
+	if err := r.sendLimitsLocked(slices.Collect(maps.Keys(changed))); err != nil || r.hasLimits {
 		return err
 	}
 	r.hasLimits = true
 	return r.sendLayerLocked()
+}
+
+// setHeld implements usage.Config.SetHeld.
+func (r *records) setHeld(held map[string]usage.Held) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	ids := slices.AppendSeq(slices.Collect(maps.Keys(held)), maps.Keys(r.held))
+	r.held = held
+	return r.sendLimitsLocked(ids)
+}
+
+// sendLimitsLocked replaces the parts of the pods with these IDs.
+func (r *records) sendLimitsLocked(ids []string) error {
+	parts := make(map[string]*runtimev3.Runtime, len(ids))
+	for _, id := range ids {
+		if parts[id] = nil; r.limits[id] > 0 {
+			parts[id] = resource.BuildConnectionLimit(id, r.limits[id], r.held[id])
+		}
+	}
+	return r.runtime.SetParts(parts)
 }
 
 func (r *records) updateLayer(change func()) error {

@@ -148,6 +148,7 @@ func (f *family) rewriteLine(line string) string {
 	if !ok { // the certificate of a caller in another mesh can contain anything
 		call = stats.Call{SourceService: tag}
 	}
+	call.OldEnvoy, rest = cutOldLabel(rest)
 	if f.inbound != nil {
 		f.inbound.add(f.name, call, rest)
 	}
@@ -172,7 +173,8 @@ func cutValue(s string) (value, rest string) {
 }
 
 // formatLabels returns the labels of a call. The call's fields are already escaped. Only plaintext calls have the
-// label mtls, and only failed-over calls the label peer, so that the series of all other calls keep their identity.
+// label mtls, only failed-over calls the label peer, and only an old Envoy's calls oldLabel, so that the series of all other
+// calls keep their identity.
 func formatLabels(c stats.Call) string {
 	labels := `reporter="` + c.Reporter +
 		`",source_namespace="` + c.SourceNamespace + `",source_service="` + c.SourceService +
@@ -183,6 +185,9 @@ func formatLabels(c stats.Call) string {
 	}
 	if c.Peer != "" {
 		labels += `,peer="` + c.Peer + `"`
+	}
+	if c.OldEnvoy != "" {
+		labels += oldLabel + c.OldEnvoy + `"`
 	}
 	return labels
 }

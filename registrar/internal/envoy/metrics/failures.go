@@ -151,7 +151,7 @@ func (f *failures) add(name string, call stats.Call, rest string) {
 
 // markHTTP notes that a caller sends requests to a port, and whether the port is known to serve them.
 func (f *failures) markHTTP(call stats.Call, isServed bool) {
-	call.Plaintext, call.Peer = false, ""
+	call.Plaintext, call.Peer, call.OldEnvoy = false, "", ""
 	f.speaksHTTP[call] = true
 	if isServed {
 		f.speaksHTTP[omitSource(call)] = true
@@ -193,7 +193,9 @@ func (f *failures) findTarget(s sample) stats.Call {
 	}
 	target := s.call.WithDestination(service, pt)
 	// If either side speaks HTTP, the client did not wait for a greeting. It has only left a spare connection unused.
-	if s.findLabel("reason") == outcome.ReasonNoRequest && (f.speaksHTTP[target] || f.speaksHTTP[omitSource(target)]) {
+	inAnyEnvoy := target
+	inAnyEnvoy.OldEnvoy = ""
+	if s.findLabel("reason") == outcome.ReasonNoRequest && (f.speaksHTTP[inAnyEnvoy] || f.speaksHTTP[omitSource(inAnyEnvoy)]) {
 		return stats.Call{}
 	}
 	return target

@@ -14,11 +14,13 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/common/expfmt"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/admin"
 )
 
 const (
-	// readTimeout limits reading the metrics of another process. Two reads in sequence stay below Prometheus's
-	// default scrape timeout.
+	// readTimeout limits reading the metrics of another process. Two reads in sequence and oldWait stay below
+	// Prometheus's default scrape timeout.
 	readTimeout = 4 * time.Second
 	// writeTimeout limits sending the page to a client.
 	writeTimeout = 30 * time.Second
@@ -34,6 +36,8 @@ type Config struct {
 	DNS string
 	// Envoy is the path of Envoy's admin interface; empty: none.
 	Envoy string
+	// Envoys must have that path as its link. If it is nil, only the Envoy at that path is read.
+	Envoys *Envoys
 	// Access returns the metrics of access rules, which combine Envoy's counters with the counters of plaintext. It is
 	// called once for each page, never concurrently, and with nil if Envoy did not respond. It may be nil.
 	Access func(InboundCounts) prometheus.Gatherer
@@ -44,6 +48,14 @@ type Config struct {
 	// TrustDomain is the mesh's.
 	TrustDomain string
 	Log         *slog.Logger
+}
+
+// FindEnvoy returns the admin socket of the Envoy that accepts the node's connections.
+func (c Config) FindEnvoy() admin.Socket {
+	if c.Envoys == nil {
+		return admin.Socket(c.Envoy)
+	}
+	return c.Envoys.FindCurrent()
 }
 
 // Handler serves the page at /metrics, and nothing else.

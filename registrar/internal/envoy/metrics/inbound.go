@@ -50,7 +50,30 @@ func (h *Handler) ReadInbound(ctx context.Context) (InboundCounts, error) {
 	if err := h.copyEnvoy(ctx, io.Discard, allCallStatistics+`(requests|failed_requests|connections|rate_limited_requests|access_\w+)\.`, counts); err != nil {
 		return nil, err
 	}
-	return counts, nil
+	return counts.sumEnvoys(), nil
+}
+
+// sumEnvoys adds the counts of old Envoys to those of the same calls in the node's Envoy.
+func (c InboundCounts) sumEnvoys() InboundCounts {
+	for call, old := range c {
+		if call.OldEnvoy == "" {
+			continue
+		}
+		delete(c, call)
+		call.OldEnvoy = ""
+		sum := c[call]
+		sum.Passed, sum.Refused, sum.ByService = sum.Passed+old.Passed, sum.Refused+old.Refused, sum.ByService+old.ByService
+		sum.Limited, sum.WouldBeLimited = sum.Limited+old.Limited, sum.WouldBeLimited+old.WouldBeLimited
+		if sum.DryRun == nil {
+			sum.DryRun = old.DryRun
+		} else {
+			for result, n := range old.DryRun {
+				sum.DryRun[result] += n
+			}
+		}
+		c[call] = sum
+	}
+	return c
 }
 
 // add adds one series of a metric, if it counts inbound calls. rest is the series' line after the call's tag.

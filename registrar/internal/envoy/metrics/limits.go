@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/admin"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/stats"
 )
 
@@ -67,7 +66,7 @@ func (h *Handler) readUsage(ctx context.Context, filter string) (usage, error) {
 func (h *Handler) visitSeries(ctx context.Context, filter string, visit func(line string)) error {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
-	body, err := admin.Socket(h.cfg.Envoy).OpenPrometheus(ctx, filter)
+	body, err := h.cfg.FindEnvoy().OpenPrometheus(ctx, filter)
 	if err != nil {
 		return err
 	}

@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"slices"
 	"strings"
@@ -17,6 +18,7 @@ import (
 	"github.com/prometheus/common/model"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/admin"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/stats"
 )
 
 // envoyStatistics selects the Envoy statistics that are served. It excludes most per-cluster statistics, which
@@ -62,6 +64,8 @@ func (h *Handler) writePage(ctx context.Context, page *bytes.Buffer) error {
 		sources = append(sources, addProcessLabel("dns", alignMetadata(families, own)))
 	}
 	if h.cfg.Access != nil {
+		// These series have no label for an old Envoy, and must not decrease when it exits.
+		maps.DeleteFunc(inbound, func(call stats.Call, _ InboundCount) bool { return call.OldEnvoy != "" })
 		sources = append(sources, h.cfg.Access(inbound))
 	}
 	registry := prometheus.NewRegistry()
@@ -97,17 +101,27 @@ func (h *Handler) readDNS(ctx context.Context) ([]*dto.MetricFamily, error) {
 	return out, nil
 }
 
-// copyEnvoy writes Envoy's metrics whose names match the filter. inbound is as for rewriteMetrics.
+// copyEnvoy writes Envoy's metrics whose names match the filter, and the calls of old Envoys. inbound is as for rewriteMetrics.
 func (h *Handler) copyEnvoy(ctx context.Context, to io.Writer, filter string, inbound InboundCounts) error {
+	envoy := admin.Socket(h.cfg.Envoy)
+	if h.cfg.Envoys != nil {
+		envoy = h.cfg.Envoys.refresh(ctx, maxAge)
+	}
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 	started := time.Now()
-	body, err := admin.Socket(h.cfg.Envoy).OpenPrometheus(ctx, "^("+filter+"|"+overflowStatistics+")")
+	body, err := envoy.OpenPrometheus(ctx, "^("+filter+"|"+overflowStatistics+")")
 	if err != nil {
 		return err
 	}
 	defer func() { _ = body.Close() }()
-	return h.rewriteMetrics(to, body, inbound, started)
+	var page io.Reader = body
+	if h.cfg.Envoys != nil {
+		if page, err = h.cfg.Envoys.addOld(body, filter, filter == envoyStatistics); err != nil {
+			return err
+		}
+	}
+	return h.rewriteMetrics(to, page, inbound, started)
 }
 
 func openURL(ctx context.Context, client *http.Client, address string) (io.ReadCloser, error) {

@@ -31,7 +31,7 @@ func (u usage) add(line, trustDomain string) {
 	name, isHistogram := strings.CutSuffix(name, "_count") // its other lines have unknown names
 	tag, rest := cutValue(rest)
 	scope, ok := stats.FindSeriesScope(name, tag, hasServiceTag(rest))
-	if !ok {
+	if !ok || strings.HasPrefix(rest, oldLabel) { // an old Envoy has separate tables
 		return
 	}
 	t := u[scope]

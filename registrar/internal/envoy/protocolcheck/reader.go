@@ -17,17 +17,17 @@ import (
 const counterFilter = `^cluster\.app\|[^.]*\.upstream_(cx_(http[12]_total|protocol_error|destroy_remote_with_active_rq)|rq_(tx_reset|pending_failure_eject|[234]xx))$`
 
 // Reader reads from the admin interface of this node's Envoy. It is safe for concurrent use.
-type Reader struct{ envoy admin.Socket }
+type Reader struct{ findEnvoy func() admin.Socket }
 
-// NewReader returns a Reader of the Envoy whose admin interface is at socket.
-func NewReader(socket string) *Reader {
-	return &Reader{envoy: admin.Socket(socket)}
+// NewReader returns a Reader of the Envoy whose admin interface findEnvoy returns.
+func NewReader(findEnvoy func() admin.Socket) *Reader {
+	return &Reader{findEnvoy: findEnvoy}
 }
 
 // Mismatches returns, by attachment, the ports whose application has never responded in the port's protocol. Each
 // call takes a few milliseconds on Envoy's main thread.
 func (r *Reader) Mismatches(ctx context.Context, pods []model.Pod) (map[model.AttachmentKey][]model.Mismatch, error) {
-	counters, err := r.envoy.UsedCounters(ctx, counterFilter)
+	counters, err := r.findEnvoy().UsedCounters(ctx, counterFilter)
 	if err != nil {
 		return nil, fmt.Errorf("statistics of Envoy: %w", err)
 	}

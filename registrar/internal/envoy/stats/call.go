@@ -22,6 +22,8 @@ type Call struct {
 	Plaintext bool
 	// Peer is the other mesh that got the call, if the Service's port had failed over.
 	Peer string
+	// OldEnvoy names the Envoy that counted the call, if that Envoy has been replaced. It is not part of the tag.
+	OldEnvoy string
 }
 
 // The sides of a call.

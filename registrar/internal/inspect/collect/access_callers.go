@@ -52,7 +52,7 @@ func (c *Counters) sampleCallers(ctx context.Context) (envoyCallers, error) {
 	}
 	// Envoy creates its admin socket when it starts. Its uptime statistic lags by seconds, so it would give a different
 	// start each time. If another Envoy has taken over since the first request, its start only understates what is known.
-	socket, err := os.Stat(c.cfg.Envoy)
+	socket, err := os.Stat(string(c.cfg.FindEnvoy()))
 	if err != nil {
 		return envoyCallers{calls: calls}, err
 	}

@@ -10,7 +10,6 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/admin"
 	nodemetrics "github.com/portolan-mesh/portolan/registrar/internal/envoy/metrics"
 	auditcollect "github.com/portolan-mesh/portolan/registrar/internal/inspect/audit/collect"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
@@ -49,7 +48,7 @@ func (c *Counters) listEjected(ctx context.Context, cluster string) ([]netip.Add
 	if !c.isEnabled() {
 		return nil, errNoAdmin
 	}
-	return admin.Socket(c.cfg.Envoy).ListEjected(ctx, cluster)
+	return c.cfg.FindEnvoy().ListEjected(ctx, cluster)
 }
 
 // readTraffic returns the calls that this node's Envoy has counted.

@@ -47,6 +47,16 @@ func (c *Config) takeCensusOf(pods []model.Pod) []podSockets {
 	return out
 }
 
+// selectSockets returns a configuration whose census has only the selected connections.
+func (c *Config) selectSockets(selects func(connection.Open) bool) *Config {
+	out := *c
+	out.ListAccepted = func(netns string, ports []uint16) ([]connection.Accepted, error) {
+		found, err := c.ListAccepted(netns, ports)
+		return slices.DeleteFunc(found, func(a connection.Accepted) bool { return !selects(a.Open) }), err
+	}
+	return &out
+}
+
 // listPorts returns the ports on which Envoy listens in the pod. The application may use the mesh's other ports.
 func listPorts(p model.Pod) (outbound, inbound []uint16) {
 	if !p.Unnamed {

@@ -42,6 +42,8 @@ type guard struct {
 	// counted is the time of the last census, and countedAt the heap's lowest size since then.
 	counted   time.Time
 	countedAt uint64
+	// isOld is set for an old Envoy, whose heap no refusal could relieve.
+	isOld bool
 }
 
 // offender is a holder that has exceeded its share under pressure.
@@ -203,7 +205,9 @@ func (g *guard) listFindings() []Finding {
 	var out []Finding
 	for key, o := range g.offenders {
 		effect, result := model.ShareWarned, "at the heap's limit, Envoy closes the new connections of all pods"
-		if g.cfg.Shares.IsEnforced() && o.isResponsible {
+		if g.isOld {
+			result = "that heap belongs to an old Envoy, which accepts no new connections"
+		} else if g.cfg.Shares.IsEnforced() && o.isResponsible {
 			effect, result = model.ShareRefused, fmt.Sprintf("new connections are refused for %d of its pods", len(o.pods))
 		}
 		if o.reset > 0 {

@@ -39,10 +39,11 @@ type Envoy interface {
 
 // Config configures a Monitor.
 type Config struct {
-	Log      *slog.Logger
-	Shares   model.ShareMode
-	Envoy    Envoy
-	ListPods func() []model.Pod
+	Log       *slog.Logger
+	Shares    model.ShareMode
+	Envoy     Envoy
+	OldEnvoys OldEnvoys
+	ListPods  func() []model.Pod
 	// FindPod fails for a pod that ListPods would not return.
 	FindPod func(model.AttachmentKey) (model.Pod, error)
 	// ReadTCPMemory calls the function of that name.
@@ -54,6 +55,8 @@ type Config struct {
 	// SetLimits gets the outbound connection limits that have changed, by attachment ID, with 0 for a deleted pod. The first
 	// call has all pods. It must not block.
 	SetLimits func(changed map[string]uint32) error
+	// SetHeld gets what must be deducted from those limits, for all pods that have something. It must not block.
+	SetHeld func(map[string]Held) error
 }
 
 // Finding is an excess with the pod that contributes the most.
@@ -66,6 +69,7 @@ type Finding struct {
 type Monitor struct {
 	cfg   Config
 	guard guard
+	old   oldWatcher
 	// failures counts the consecutive failed readings of the heap.
 	failures int
 
@@ -74,15 +78,16 @@ type Monitor struct {
 	// limits holds what SetLimits has received. It is nil before Start.
 	limits map[string]uint32
 	// refused is keyed by container ID.
-	refused          map[string]bool
-	usage            []model.PodUsage
-	ofHeap, ofSurvey []Finding
+	refused                 map[string]bool
+	usage                   []model.PodUsage
+	ofHeap, ofOld, ofSurvey []Finding
 }
 
 // New returns a Monitor that sets no limits before Start.
 func New(cfg Config) *Monitor {
 	m := &Monitor{cfg: cfg}
-	m.guard = guard{cfg: &m.cfg, offenders: map[holderKey]*offender{}}
+	m.old = oldWatcher{cfg: &m.cfg, envoys: map[string]*oldEnvoy{}}
+	m.guard = guard{cfg: m.cfg.selectSockets(func(c connection.Open) bool { return !m.old.isOld(c) }), offenders: map[holderKey]*offender{}}
 	return m
 }
 
@@ -106,6 +111,14 @@ func (m *Monitor) Run(ctx context.Context) {
 			m.mu.Lock()
 			m.usage, m.ofSurvey = usage, findings
 			m.setLimitsLocked() // forgets the deleted pods
+			m.mu.Unlock()
+		}
+	})
+	surveys.Go(func() {
+		for sleep.For(ctx, oldInterval) {
+			findings := m.old.update(ctx, time.Now())
+			m.mu.Lock()
+			m.ofOld = findings
 			m.mu.Unlock()
 		}
 	})
@@ -213,7 +226,7 @@ func (m *Monitor) FindLimited() (found model.Pod) {
 func (m *Monitor) ListFindings() []Finding {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return slices.Concat(m.ofHeap, m.ofSurvey)
+	return slices.Concat(m.ofHeap, m.ofOld, m.ofSurvey)
 }
 
 // ListExcesses is like ListFindings, without the pods.

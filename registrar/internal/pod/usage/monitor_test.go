@@ -46,6 +46,8 @@ type testNode struct {
 	stalls          map[string]testStall
 	hostBytes       int
 	isUnderPressure bool
+	// old is the zero value while the node has no old Envoy.
+	old testOld
 }
 
 func runOnNode(t *testing.T, mode model.ShareMode, test func(*testNode)) {
@@ -55,7 +57,7 @@ func runOnNode(t *testing.T, mode model.ShareMode, test func(*testNode)) {
 		n.rates, n.sent, n.counted = map[model.ServiceKey]uint64{}, map[model.ServiceKey]uint64{}, time.Now()
 		n.Monitor = New(Config{
 			Log: slog.New(slog.DiscardHandler), Shares: mode, Envoy: n, ReadTCPMemory: n.readTCPMemory, MeasureBacklog: n.measureBacklog,
-			ListPods: n.listPods, FindPod: n.findPod, SetLimits: n.setLimits,
+			ListPods: n.listPods, FindPod: n.findPod, SetLimits: n.setLimits, OldEnvoys: testOldEnvoys{n}, SetHeld: n.setHeld,
 			ListAccepted: func(netns string, _ []uint16) (found []connection.Accepted, _ error) {
 				n.edit(func() { found = slices.Clone(n.sockets[netns]) })
 				return found, nil

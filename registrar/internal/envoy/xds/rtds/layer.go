@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"sync"
 
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 	runtimev3 "github.com/envoyproxy/go-control-plane/envoy/service/runtime/v3"
 	"github.com/envoyproxy/go-control-plane/pkg/resource/v3"
@@ -29,15 +30,21 @@ type Layer struct {
 	parts map[string][]byte
 	// version is 0 before the first Set.
 	version int
-	// applied has the last version that each stream has acknowledged.
-	applied map[*int]struct{}
+	streams map[*stream]struct{}
 	// changed is closed and replaced after every change of the fields above.
 	changed chan struct{}
 }
 
+// stream is the state of one Envoy. Guarded by Layer.mu.
+type stream struct {
+	// node is nil until the first request, and applied is the last version that was acknowledged.
+	node    *corev3.Node
+	applied int
+}
+
 // NewLayer returns a Layer that sends nothing before the first Set.
 func NewLayer() *Layer {
-	return &Layer{parts: map[string][]byte{}, applied: map[*int]struct{}{}, changed: make(chan struct{})}
+	return &Layer{parts: map[string][]byte{}, streams: map[*stream]struct{}{}, changed: make(chan struct{})}
 }
 
 // Set replaces the layer, except for its parts.
@@ -75,17 +82,23 @@ func (l *Layer) SetParts(parts map[string]*runtimev3.Runtime) error {
 
 // AwaitApplied waits until an Envoy is connected, and all connected Envoys have acknowledged the current layer or a later one.
 func (l *Layer) AwaitApplied(ctx context.Context) error {
+	return l.AwaitAppliedBy(ctx, func(*corev3.Node) bool { return true })
+}
+
+// AwaitAppliedBy is like AwaitApplied, but considers only the selected Envoys.
+func (l *Layer) AwaitAppliedBy(ctx context.Context, selects func(*corev3.Node) bool) error {
 	l.mu.Lock()
 	wanted := l.version
 	l.mu.Unlock()
 	for {
 		l.mu.Lock()
-		isApplied, changed := len(l.applied) > 0, l.changed
-		for version := range l.applied {
-			isApplied = isApplied && *version >= wanted
+		streams, changed := make([]stream, 0, len(l.streams)), l.changed
+		for s := range l.streams {
+			streams = append(streams, *s)
 		}
 		l.mu.Unlock()
-		if isApplied {
+		streams = slices.DeleteFunc(streams, func(s stream) bool { return !selects(s.node) })
+		if len(streams) > 0 && !slices.ContainsFunc(streams, func(s stream) bool { return s.applied < wanted }) {
 			return nil
 		}
 		select {
@@ -129,11 +142,11 @@ type service struct {
 
 // StreamRuntime implements the runtime discovery service.
 func (s service) StreamRuntime(str runtimev3.RuntimeDiscoveryService_StreamRuntimeServer) error {
-	l, applied := s.layer, new(int)
-	l.update(func() { l.applied[applied] = struct{}{} })
-	defer l.update(func() { delete(l.applied, applied) })
+	l, state := s.layer, new(stream)
+	l.update(func() { l.streams[state] = struct{}{} })
+	defer l.update(func() { delete(l.streams, state) })
 	failed := make(chan error, 1)
-	go func() { failed <- s.receiveAcknowledgments(str, applied) }()
+	go func() { failed <- s.receiveAcknowledgments(str, state) }()
 	for sent := 0; ; {
 		layer, version, changed := l.readLayer(sent)
 		if layer != nil {
@@ -154,15 +167,16 @@ func (s service) StreamRuntime(str runtimev3.RuntimeDiscoveryService_StreamRunti
 	}
 }
 
-// receiveAcknowledgments updates applied until the stream is closed.
-func (s service) receiveAcknowledgments(str runtimev3.RuntimeDiscoveryService_StreamRuntimeServer, applied *int) error {
+// receiveAcknowledgments updates state until the stream is closed.
+func (s service) receiveAcknowledgments(str runtimev3.RuntimeDiscoveryService_StreamRuntimeServer, state *stream) error {
 	// The first request can have the nonce of an earlier registrar.
-	_, err := str.Recv()
+	first, err := str.Recv()
+	s.layer.update(func() { state.node = first.GetNode() })
 	for err == nil {
 		var request *discoveryv3.DiscoveryRequest
 		request, err = str.Recv()
 		if version, invalid := strconv.Atoi(request.GetResponseNonce()); invalid == nil && request.GetErrorDetail() == nil {
-			s.layer.update(func() { *applied = version })
+			s.layer.update(func() { state.applied = version })
 		}
 	}
 	if errors.Is(err, io.EOF) {

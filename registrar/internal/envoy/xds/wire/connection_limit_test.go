@@ -15,7 +15,7 @@ import (
 func (m *mesh) applyLimits(p *meshPod, limit uint32) {
 	m.Helper()
 	layer := m.xds.Runtime
-	parts := map[string]*runtimev3.Runtime{p.spec.ID: resource.BuildConnectionLimit(p.spec.ID, limit), "other": resource.BuildConnectionLimit("other", 1)}
+	parts := map[string]*runtimev3.Runtime{p.spec.ID: resource.BuildConnectionLimit(p.spec.ID, limit, nil), "other": resource.BuildConnectionLimit("other", 1, nil)}
 	if err := errors.Join(layer.SetParts(parts), layer.Set(resource.RecordsRuntime(record.Selection{})), layer.AwaitApplied(m.Context())); err != nil {
 		m.Fatal(err)
 	}

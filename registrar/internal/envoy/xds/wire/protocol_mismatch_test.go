@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/portolan-mesh/portolan/api/port"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/admin"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/protocolcheck"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resourcetest"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/wiretest"
@@ -62,7 +63,7 @@ func TestWireProtocolMismatch(t *testing.T) {
 
 	seen := func() map[model.AttachmentKey][]model.Mismatch {
 		t.Helper()
-		got, err := protocolcheck.NewReader(m.envoy.AdminSocket).Mismatches(t.Context(), []model.Pod{
+		got, err := protocolcheck.NewReader(func() admin.Socket { return admin.Socket(m.envoy.AdminSocket) }).Mismatches(t.Context(), []model.Pod{
 			{Key: model.AttachmentKey{ContainerID: "payments", IfName: "1"}, Ports: resourcetest.ParsePorts(t, all)},
 			{Key: model.AttachmentKey{ContainerID: "another", IfName: "1"}, Ports: resourcetest.ParsePorts(t, all)},
 		})
