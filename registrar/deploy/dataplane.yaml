@@ -28,8 +28,8 @@ spec:
       shareProcessNamespace: true
       dnsPolicy: Default
       priorityClassName: system-node-critical
-      # When a pod of this DaemonSet is replaced, connections that are still open after this
-      # time are closed.
+      # The deadline for the connections of a replaced pod. Change it together with the --limit of the preStop hook, which
+      # closes them gradually before then.
       terminationGracePeriodSeconds: 600
       # Without this type, enforcing SELinux denies unprivileged containers access to the host directories and sockets
       # below, and to other pods' network namespaces.
@@ -97,7 +97,7 @@ spec:
         image: portolan/registrar
         imagePullPolicy: IfNotPresent
         command: [/usr/local/bin/registrar, dns]
-        args: [--log-level=$(LOG_LEVEL)]
+        args: [--log-level=$(LOG_LEVEL), --follow-envoy]
         env:
         - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
         - {name: ENVOY_ADMIN_PATH, value: /run/portolan/envoy/$(POD_NAME).sock}
@@ -110,13 +110,15 @@ spec:
           failureThreshold: 1000000 # it may wait for the registrar indefinitely
         lifecycle:
           preStop:
-            exec: {command: [/usr/local/bin/registrar, envoy, drain]}
-        # Until the old pod has terminated, the old mesh DNS responds to this probe.
+            exec: {command: [/usr/local/bin/registrar, envoy, drain, --dns-socket=/run/portolan/dns/dns.sock, --limit=600s]}
+        # Until the old pod drains, the old mesh DNS responds to this probe.
         livenessProbe:
           httpGet: {host: 127.0.0.1, port: 15071, path: /healthz}
           # A slow process is not restarted, because that would add load to a node that is short of CPU.
           timeoutSeconds: 10
           failureThreshold: 6
+          # Otherwise the kubelet would wait for a hung process for the pod's whole grace period.
+          terminationGracePeriodSeconds: 10
         resources:
           # Memory does not grow with the number of endpoints (make bench-kubernetes ROWS=many).
           requests: {cpu: 20m, memory: 64Mi}

@@ -9,6 +9,7 @@ resources:
 - policy.yaml
 - requestpolicy.yaml
 - nodepolicy.yaml
+- podpolicy.yaml
 - accesspolicy.yaml
 - keypolicy.yaml
 - valuepolicy.yaml

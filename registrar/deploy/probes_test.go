@@ -53,6 +53,9 @@ func checkProbes(t *testing.T, name string, c corev1.Container) {
 		if timeout < 5 {
 			t.Errorf("%s: the %s probe times out after %d seconds, want at least 5", name, kind, timeout)
 		}
+		if kind == "liveness" && c.Lifecycle != nil && p.TerminationGracePeriodSeconds == nil {
+			t.Errorf("%s: a hung process is killed only after the pod's grace period, which is meant for its preStop hook", name)
+		}
 		if kind != "readiness" && limit < 60 || kind == "liveness" && limit > 90 {
 			t.Errorf("%s: the %s probe restarts the container after %d seconds, want about a minute", name, kind, limit)
 		}

@@ -95,6 +95,9 @@ func (t *handoverLocks) awaitSuccessor(ctx context.Context) bool {
 	return true
 }
 
+// HasStandby reports whether a process, which may be the caller, is waiting to take over this socket.
+func HasStandby(socket string) bool { return isLocked((&handoverLocks{socket: socket}).nextPath()) }
+
 // isLocked reports whether another process holds the lock at path.
 func isLocked(path string) bool {
 	lock, err := unixsocket.Lock(path)

@@ -71,7 +71,7 @@ kind: DaemonSet
       - name: dns
         {{- include "portolan.image" . | nindent 8 }}
         command: [/usr/local/bin/registrar, dns]
-        args: {{ prepend ($v.dns.extraArgs | default list) "--log-level=$(LOG_LEVEL)" | toJson }}
+        args: {{ concat (list "--log-level=$(LOG_LEVEL)" "--follow-envoy") ($v.dns.extraArgs | default list) | toJson }}
         env:
         - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
         - {name: ENVOY_ADMIN_PATH, value: /run/portolan/envoy/$(POD_NAME).sock}
@@ -83,11 +83,13 @@ kind: DaemonSet
           failureThreshold: 1000000
         lifecycle:
           preStop:
-            exec: {command: [/usr/local/bin/registrar, envoy, drain{{ with $v.dataplane.idleTime }}, --idle-time={{ . }}{{ end }}]}
+            exec: {command: [/usr/local/bin/registrar, envoy, drain, --dns-socket=/run/portolan/dns/dns.sock,
+              --limit={{ int $v.dataplane.terminationGracePeriodSeconds }}s{{ with $v.dataplane.idleTime }}, --idle-time={{ . }}{{ end }}]}
         livenessProbe:
           httpGet: {host: 127.0.0.1, port: 15071, path: /healthz}
           timeoutSeconds: 10
           failureThreshold: 6
+          terminationGracePeriodSeconds: 10
         resources: {{ toJson $v.dns.resources }}
         securityContext:
           runAsUser: 0

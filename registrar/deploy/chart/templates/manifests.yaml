@@ -3,7 +3,7 @@ The objects that the chart takes from the Kustomize manifests; make generate cop
 are here and not in a crds directory, because Helm never upgrades that directory.
 */}}
 {{- $v := .Values }}
-{{- $files := list "crd/endpoint.aether.io_serviceendpoints.yaml" "policy.yaml" "requestpolicy.yaml" "nodepolicy.yaml" "accesspolicy.yaml"
+{{- $files := list "crd/endpoint.aether.io_serviceendpoints.yaml" "policy.yaml" "requestpolicy.yaml" "nodepolicy.yaml" "podpolicy.yaml" "accesspolicy.yaml"
   "rbac/controller.yaml" "rbac/endpoints.yaml" "rbac/registrar.yaml" }}
 {{- if not $v.spire.enabled }}{{ $files = append $files "rbac/signer.yaml" }}{{ end }}
 {{- if eq $v.platform "gke" }}{{ $files = append $files "components/gke/quota.yaml" }}{{ end }}

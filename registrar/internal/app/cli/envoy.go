@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"net/url"
@@ -12,10 +11,8 @@ import (
 	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
 	"github.com/portolan-mesh/portolan/registrar/internal/app/flags"
 	"github.com/portolan-mesh/portolan/registrar/internal/app/process"
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/handover"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status/adminclient"
-	"github.com/portolan-mesh/portolan/registrar/internal/pod/attach"
 )
 
 const (
@@ -23,8 +20,9 @@ const (
 	defaultSuccessorTimeout = 30 * time.Second
 	// defaultIdleTimeout is longer than most clients keep an idle connection open.
 	defaultIdleTimeout = 30 * time.Second
-	// drainInterval is how often the drain's progress is polled.
-	drainInterval = 500 * time.Millisecond
+	// defaultRollbackLimit lets the pod exit within 10 minutes, as it did in v0.6.0. That release neither controls a
+	// draining Envoy nor finishes a rollout while one runs.
+	defaultRollbackLimit = 9 * time.Minute
 )
 
 // envoyConfig holds the flags of `registrar envoy drain`.
@@ -39,6 +37,10 @@ type envoyConfig struct {
 	IdleTimeout time.Duration
 	// Limit is the longest wait for requests and connections to finish. 0 means no limit.
 	Limit time.Duration
+	// RollbackLimit is the longest wait under a registrar of v0.6.0.
+	RollbackLimit time.Duration
+	// DNSSocket is the socket of the node's mesh DNS, or empty.
+	DNSSocket string
 }
 
 // NewEnvoyCommand returns `registrar envoy`, with the subcommands ready and drain.
@@ -78,69 +80,21 @@ func NewEnvoyCommand(s process.Streams) *cobra.Command {
 				return fmt.Errorf("--limit %s: must be 0 or a positive duration", c.Limit)
 			}
 			defer shareSockets(cmd.Context(), c.Admin, s.Err)()
-			inUse, err := c.drain(cmd.Context())
-			if inUse {
-				fmt.Fprintf(s.Out, "the limit of %s has passed, and this Envoy is still in use: `registrar status` lists the open requests and connections\n", c.Limit)
+			cutoff, err := c.drain(cmd.Context())
+			if cutoff != "" {
+				fmt.Fprintf(s.Out, "%s, and this Envoy is still in use: `registrar status` lists the open requests and connections\n", cutoff)
 			}
 			return process.IgnoreCanceled(err)
 		},
 	}
 	drain.Flags().DurationVar(&c.SuccessorTimeout, "successor-timeout", defaultSuccessorTimeout, "how long to wait for another Envoy; without one the command fails and changes nothing")
 	drain.Flags().DurationVar(&c.IdleTimeout, "idle-time", defaultIdleTimeout, "minimum time for which idle connections stay open")
-	drain.Flags().DurationVar(&c.Limit, "limit", 0, "maximum time to wait for requests and raw TCP connections; 0 waits until they have finished")
+	drain.Flags().DurationVar(&c.Limit, "limit", 0, "maximum time to wait for requests and raw TCP connections, which are reset gradually before it; 0 waits until they have finished")
+	drain.Flags().DurationVar(&c.RollbackLimit, "rollback-limit", defaultRollbackLimit, "maximum time to wait under a registrar of v0.6.0, which does not control a draining Envoy")
+	drain.Flags().StringVar(&c.DNSSocket, "dns-socket", "", "socket of 'registrar dns': if set, the command fails when neither mesh DNS nor another Envoy in the directory of --admin-path has served for --successor-timeout")
 	drain.Flags().StringVar(&c.NetnsDir, "netns-dir", cniv1.DefaultNetnsDir, "the --netns-dir of 'registrar run': the command uses it to detect that the mesh was uninstalled, and then stops waiting")
 	cmd.AddCommand(ready, drain)
 	return cmd
 }
 
 func (c envoyConfig) encodeQuery() string { return "?" + url.Values{"admin": {c.Admin}}.Encode() }
-
-// drain polls the registrar until the Envoy is unused or the limit has passed. It reports whether the Envoy is still in
-// use.
-func (c envoyConfig) drain(ctx context.Context) (inUse bool, err error) {
-	poll := time.NewTicker(drainInterval)
-	defer poll.Stop()
-	last := time.Now()  // when the Envoy was last known to be draining
-	var begun time.Time // when the drain began, if known
-	installed := attach.Installed(c.NetnsDir)
-	for {
-		if installed && !attach.Installed(c.NetnsDir) {
-			begun = time.Time{} // the mesh was uninstalled, so no other Envoy serves the node
-		}
-		p, err := c.fetchProgress(ctx, begun)
-		switch {
-		case err == nil && p.Waiting == "":
-			last, begun, inUse = time.Now(), p.Since, len(p.Left) > 0
-			drained := last.Sub(begun)
-			if !inUse && drained >= c.IdleTimeout || c.Limit > 0 && drained >= c.Limit {
-				return inUse, nil
-			}
-		case time.Since(last) > c.SuccessorTimeout:
-			if err == nil {
-				err = errors.New(p.Waiting)
-			}
-			return false, fmt.Errorf("this Envoy is not drained, because no other Envoy can replace it: %w", err)
-		}
-		select {
-		case <-ctx.Done():
-			return false, ctx.Err()
-		case <-poll.C:
-		}
-	}
-}
-
-// fetchProgress returns the drain's progress. The request also starts the drain, or tells a restarted registrar about
-// it. Once the drain has started, it continues even if the registrar is unavailable, and Envoy is queried directly.
-// begun is zero until the drain has started.
-func (c envoyConfig) fetchProgress(ctx context.Context, begun time.Time) (p handover.Progress, err error) {
-	_, err = adminclient.FetchJSON(ctx, c.Socket, status.EnvoyDrainPath+c.encodeQuery(), &p)
-	if begun.IsZero() {
-		return p, err
-	}
-	if err != nil || p.Waiting != "" {
-		p = handover.Progress{}
-		p.Left, err = handover.Left(ctx, c.Admin)
-	}
-	p.Since = begun
-	return p, err
-}

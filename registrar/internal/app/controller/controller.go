@@ -17,12 +17,13 @@ import (
 	kubeclient "github.com/portolan-mesh/portolan/registrar/internal/kube/client"
 	"github.com/portolan-mesh/portolan/registrar/internal/kube/gatewayapi"
 	"github.com/portolan-mesh/portolan/registrar/internal/kube/nodefailure"
+	"github.com/portolan-mesh/portolan/registrar/internal/kube/rollout"
 	"github.com/portolan-mesh/portolan/registrar/internal/kube/startuptaint"
 	routestatus "github.com/portolan-mesh/portolan/registrar/internal/mesh/routes/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
-const registrarDaemonSet = "portolan-registrar"
+const registrarDaemonSet, dataplaneDaemonSet = "portolan-registrar", "portolan-dataplane"
 
 // config holds the flags of `registrar controller`.
 type config struct {
@@ -41,13 +42,14 @@ func NewCommand(s process.Streams) *cobra.Command {
 		Long: "Removes the ServiceEndpoints of nodes that Kubernetes finds unreachable. Otherwise callers would\n" +
 			"try their pods as long as Kubernetes keeps them. Several replicas may run; all do this.\n" +
 			"All of them also keep pods off a new node until the mesh is installed there, for up to two minutes.\n" +
+			"They label old data plane pods, so that the DaemonSet's rollout finishes while those pods drain.\n" +
 			"The replica that holds the Lease also writes the status of HTTPRoutes and GRPCRoutes.",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return process.IgnoreCanceled(c.run(cmd.Context(), s)) },
 	}
 	f := cmd.Flags()
 	f.StringVar(&c.Kubeconfig, "kubeconfig", "", "path of the kubeconfig file (default: the pod's service account)")
-	f.StringVar(&c.Namespace, "namespace", flags.DefaultNamespace, "namespace of the Lease and of the registrar's DaemonSet")
+	f.StringVar(&c.Namespace, "namespace", flags.DefaultNamespace, "namespace of the Lease and of the mesh's DaemonSets")
 	f.BoolVar(&c.StartupTaint, "startup-taint", true, "add a temporary taint to each new node")
 	f.DurationVar(&c.After, "after", 15*time.Second, "how long a node must be unreachable; Kubernetes notices it after 40 to 50 seconds")
 	f.StringVar(&c.HTTPAddress, "http-address", "", "address of /readyz, which fails while the API server cannot be used (empty: not served)")
@@ -86,6 +88,8 @@ func (c *config) run(ctx context.Context, s process.Streams) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { adder.Run(ctx) })
+	labeler := rollout.Labeler{Client: client, Namespace: c.Namespace, DaemonSet: dataplaneDaemonSet, Log: log.With("component", "rollout")}
+	wg.Go(func() { labeler.Run(ctx) })
 	if c.HTTPAddress != "" {
 		wg.Go(func() {
 			if err := process.ServeMetrics(ctx, c.HTTPAddress, newReadinessHandler(objects, log)); err != nil { // the probe then fails

@@ -35,7 +35,7 @@ func NewPreDeleteCommand() *cobra.Command {
 			ctx, cancel := context.WithTimeoutCause(cmd.Context(), timeout, fmt.Errorf("timed out after %s: recover or delete the nodes "+
 				"that are down and run helm uninstall again, or add --no-hooks and later run `registrar uninstall` on these nodes", timeout))
 			defer cancel()
-			deletion := daemonset.Deletion{Namespace: namespace, Names: []string{registrarDaemonSet, "portolan-dataplane"}}
+			deletion := daemonset.Deletion{Namespace: namespace, Names: []string{registrarDaemonSet, dataplaneDaemonSet}}
 			if fromTemplate {
 				deletion.TemplateJob = "portolan-pre-delete"
 			}

@@ -2,7 +2,11 @@ package dnsserver
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"log/slog"
 	"path/filepath"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -11,8 +15,18 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/app/monitoring"
 	"github.com/portolan-mesh/portolan/registrar/internal/app/process"
 	"github.com/portolan-mesh/portolan/registrar/internal/dns"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/handover"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/liveness"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/sleep"
+)
+
+const (
+	// followInterval is the time between two checks of whether Envoy drains.
+	followInterval = 500 * time.Millisecond
+	// stopTimeout makes a deadlocked process release its sockets. The kubelet neither probes a terminating pod, nor kills it
+	// before the end of its grace period.
+	stopTimeout = 2 * time.Minute
 )
 
 // config holds the flags of `registrar dns`.
@@ -22,6 +36,7 @@ type config struct {
 	HTTPAddress string
 	EnvoyAdmin  string
 	LogLevel    string
+	FollowEnvoy bool
 }
 
 // NewCommand returns `registrar dns`.
@@ -41,6 +56,7 @@ func NewCommand(s process.Streams) *cobra.Command {
 	f.StringVar(&c.StateDir, "state-dir", flags.DefaultStateDir, "directory of dns.json, the last saved table")
 	f.StringVar(&c.HTTPAddress, "http-address", flags.DefaultDNSHTTP, "loopback address of /metrics and /healthz; empty: not served")
 	f.StringVar(&c.EnvoyAdmin, "envoy-admin-path", flags.FindEnvoyAdmin(), "admin socket of the Envoy to kill if it hangs; empty: none; the variable "+flags.EnvoyAdminEnv+" changes the default")
+	f.BoolVar(&c.FollowEnvoy, "follow-envoy", false, "hand DNS over to a waiting process as soon as that Envoy drains, and keep watching that Envoy")
 	f.StringVar(&c.LogLevel, "log-level", "info", "minimum log level: debug, info, warn or error")
 	return cmd
 }
@@ -55,18 +71,61 @@ func runDNS(ctx context.Context, c config, s process.Streams) error {
 			return err
 		}
 	}
-	// Mesh DNS does this because it is replaced together with its Envoy, and does not depend on the registrar.
-	if c.EnvoyAdmin != "" {
-		watching, stop := context.WithCancel(ctx)
-		defer stop()
-		go liveness.Monitor{AdminSocket: c.EnvoyAdmin, Timeout: resource.HangTimeout, Log: log.With("component", "envoy")}.Run(watching)
+	if c.FollowEnvoy && c.EnvoyAdmin == "" {
+		return errors.New("--follow-envoy needs --envoy-admin-path")
 	}
-	return process.IgnoreCanceled(dns.Run(ctx, dns.Config{
-		Socket:    c.Socket,
-		StateFile: filepath.Join(c.StateDir, "dns.json"),
-		HTTP:      c.HTTPAddress,
-		Registry:  monitoring.NewMetrics(),
-		OpenAlive: func(netns string) (dns.Alive, error) { return capture.OpenAlive(netns) },
-		Log:       log.With("component", "dns"),
-	}))
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	// Mesh DNS does this because it is replaced together with its Envoy, and does not depend on the registrar.
+	monitor := liveness.Monitor{AdminSocket: c.EnvoyAdmin, Timeout: resource.HangTimeout, Log: log.With("component", "envoy")}
+	if c.EnvoyAdmin != "" {
+		go monitor.Run(ctx)
+	}
+	if err := c.serve(ctx, log.With("component", "dns")); err != nil || !c.FollowEnvoy {
+		return err
+	}
+	<-ctx.Done() // the kubelet would stop Envoy if this process exited
+	// A hung Envoy would ignore the kubelet's SIGTERM, and keep its sockets for the pod's whole grace period.
+	monitor.Probe(context.WithoutCancel(ctx))
+	return nil
+}
+
+// serve serves DNS until ctx is canceled, or until the Envoy that it follows drains.
+func (c config) serve(ctx context.Context, log *slog.Logger) error {
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	if c.FollowEnvoy {
+		go func() {
+			defer stop()
+			c.awaitDrain(ctx, log)
+		}()
+	}
+	result := make(chan error, 2)
+	context.AfterFunc(ctx, func() {
+		time.AfterFunc(stopTimeout, func() { result <- fmt.Errorf("mesh DNS did not stop within %s", stopTimeout) })
+	})
+	go func() {
+		result <- dns.Run(ctx, dns.Config{
+			Socket:    c.Socket,
+			StateFile: filepath.Join(c.StateDir, "dns.json"),
+			HTTP:      c.HTTPAddress,
+			Registry:  monitoring.NewMetrics(),
+			OpenAlive: func(netns string) (dns.Alive, error) { return capture.OpenAlive(netns) },
+			Log:       log,
+		})
+	}()
+	return process.IgnoreCanceled(<-result)
+}
+
+// awaitDrain returns when Envoy has stopped listening while two processes compete for the node's DNS, or when ctx is canceled.
+func (c config) awaitDrain(ctx context.Context, log *slog.Logger) {
+	for sleep.For(ctx, followInterval) {
+		if !dns.HasStandby(c.Socket) {
+			continue
+		}
+		if isListening, err := handover.IsListening(ctx, c.EnvoyAdmin); err == nil && !isListening {
+			log.Info("leaving DNS to another process because Envoy drains")
+			return
+		}
+	}
 }

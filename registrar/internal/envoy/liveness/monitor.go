@@ -34,13 +34,13 @@ type Monitor struct {
 // Run probes Envoy until ctx is canceled.
 func (m Monitor) Run(ctx context.Context) {
 	for sleep.For(ctx, m.Timeout/probesPerTimeout) {
-		m.probe(ctx)
+		m.Probe(ctx)
 	}
 }
 
-// probe returns when Envoy has responded or exited. Every reaction counts, because a healthy Envoy reports 503 while it drains
+// Probe returns when Envoy has responded or exited. Every reaction counts, because a healthy Envoy reports 503 while it drains
 // or waits for its configuration, and closes the connection at its limit of connections.
-func (m Monitor) probe(ctx context.Context) {
+func (m Monitor) Probe(ctx context.Context) {
 	conn, err := new(net.Dialer).DialContext(ctx, "unix", m.AdminSocket)
 	if err != nil {
 		return // Envoy is not running; the kernel accepts connections for a hung process

@@ -36,6 +36,7 @@ func judgeAdmission(a kubectl.Admission) *Result {
 	addMissing(true, "a registrar can change other nodes' objects", "portolan-serviceendpoints", "portolan-certificaterequests")
 	if a.PatchesNodes {
 		addMissing(true, "the mesh can change any field of any Node", "portolan-startup-taint")
+		addMissing(true, "the controller can change the images of the mesh's pods", "portolan-old-pods")
 	}
 	ofWorkloads := []string{"portolan-misplaced-keys", "portolan-stray-keys", "portolan-invalid-values"}
 	addMissing(false, "the API server accepts some mistakes", append([]string{"portolan-access-rules", "portolan-services-label"}, ofWorkloads...)...)

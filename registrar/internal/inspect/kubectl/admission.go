@@ -18,7 +18,7 @@ type Admission struct {
 	Version string
 	// Resources holds the resources that each policy matches, by the policy's name. It omits the policies without a binding.
 	Resources map[string][]string
-	// PatchesNodes is set if the mesh's controller may patch Nodes, which that of v0.6.0 may not.
+	// PatchesNodes is set if the mesh's controller may patch Nodes and pods, which that of v0.6.0 may not.
 	PatchesNodes bool
 }
 

@@ -45,7 +45,15 @@ func Resource(client cache.Getter, resource, namespace string) *cache.ListWatch 
 
 // Selected is like Resource for the objects that a field selector matches.
 func Selected(client cache.Getter, resource, namespace string, selector fields.Selector) *cache.ListWatch {
-	requests := cache.NewListWatchFromClient(client, resource, namespace, selector)
+	return withLoggedRetry(cache.NewListWatchFromClient(client, resource, namespace, selector), resource)
+}
+
+// Labeled is like Resource for the objects that a label selector matches.
+func Labeled(client cache.Getter, resource, namespace, selector string) *cache.ListWatch {
+	return withLoggedRetry(cache.NewFilteredListWatchFromClient(client, resource, namespace, func(o *metav1.ListOptions) { o.LabelSelector = selector }), resource)
+}
+
+func withLoggedRetry(requests *cache.ListWatch, resource string) *cache.ListWatch {
 	return WithRetry(requests, func(ctx context.Context, err error) {
 		// Like a reflector, do not log that the API server is down or overloaded.
 		if err != nil && ctx.Err() == nil && !utilnet.IsConnectionRefused(err) && !apierrors.IsTooManyRequests(err) {

@@ -61,6 +61,9 @@ rules:
   resources: [daemonsets] # which nodes get a registrar
   resourceNames: [portolan-registrar]
   verbs: [list, watch]
+- apiGroups: [""]
+  resources: [pods]
+  verbs: [list, watch, patch] # podpolicy.yaml lets it change only the revision of a terminating data plane pod
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
