@@ -22,7 +22,7 @@ func (u user) lockDownAndUninstall(t *testing.T) {
 		kubectl apply -f "$ROOT/scripts/test/chart/testdata/clients.yaml"
 		kubectl -n shop rollout status --timeout=2m deployment -l role=load
 		until kubectl portolan access -n shop payments | grep -c sa/web | grep -x 2; do sleep 1; done`)
-	meshClients := u.followClients(t)
+	clients := u.followClients(t)
 
 	// The pod checkout stands in for the guide's client, which the rule omits.
 	const guide = "docs/guides/restrict-callers.md"
@@ -47,18 +47,16 @@ func (u user) lockDownAndUninstall(t *testing.T) {
 	// The page leaves the edit of pod templates to the reader.
 	u.run(t, `kubectl -n shop patch deployment payments -p '{"spec": {"template": {"metadata": {"annotations": {"inbound.aether.io/strict": null}}}}}'
 		kubectl -n shop rollout status --timeout=2m deployment/payments`)
-	// The pod checkout has no controller, so it stays. Its connections are all closed.
-	u.run(t, readScript(t, "docs/operate/uninstall.md", "## Take the applications out of the mesh"))
-	meshClients.Stop(t, fromPayments())
-	u.run(t, "while kubectl -n shop get pods | grep -E 'Terminating|Completed'; do sleep 1; done")
-	plainClients := u.followClients(t)
+	// No client restarts, and each one's connections use Envoy until the page resets them.
+	u.run(t, readScript(t, "docs/operate/uninstall.md", "## Take the applications out of the mesh"),
+		`shop/web-\S+ +deploy/web +Envoy, after leaving the mesh`, "would reset 0 outdated")
 	uninstall, _, _ := strings.Cut(readScript(t, "docs/operate/uninstall.md", "## Remove the mesh"), "\n")
 	u.run(t, uninstall+" --wait")
 	// The hook has waited for the registrars, so the nodes are clean by now.
 	u.wantCleanNodes(t)
 	u.run(t, `kubectl -n shop delete deployments -l role=load
 		kubectl -n shop delete pods -l role=load --grace-period=3 --wait=false`)
-	plainClients.Stop(t, fromPayments())
+	clients.Stop(t, fromPayments())
 	u.run(t, "kubectl -n shop delete deployment,service payments")
 }
 
