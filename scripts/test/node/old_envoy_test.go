@@ -9,6 +9,8 @@ import (
 	"net/http"
 	"net/url"
 	"os"
+	"os/exec"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -114,6 +116,19 @@ func (c *cluster) listOldEnvoys(t *testing.T) []oldEnvoy {
 	return nodetest.QueryRegistrar[struct{ OldEnvoys []oldEnvoy }](t, c.node, "status").OldEnvoys
 }
 
+// awaitOldEnvoyCheck waits for a finding. It ignores the exit status, because another check fails after a minute, when it
+// notices that the scenes' clients listen on no port.
+func (c *cluster) awaitOldEnvoyCheck(t *testing.T, pattern string) {
+	t.Helper()
+	wait.For(t, func() string {
+		out, _ := exec.CommandContext(t.Context(), c.node.Binary("registrar"), "check").Output()
+		if !regexp.MustCompile("old Envoys " + pattern).MatchString(strings.Join(strings.Fields(string(out)), " ")) {
+			return "no " + pattern + " in " + string(out)
+		}
+		return ""
+	})
+}
+
 func (c *cluster) restartRegistrarAbruptly(t *testing.T) {
 	t.Helper()
 	must(t, errors.Join(c.node.Registrar.Kill(), c.node.StartRegistrar(t.Context()), c.node.WaitReady(t.Context())))
@@ -135,7 +150,7 @@ func TestOutdatedConnections(t *testing.T) {
 
 	const holders = `held by pod/a-client in shop \(6 connections\), pod/a-server in shop \(4 connections\), pod/b-client in shop \(3 connections\)`
 	awaitRegistrarOutput(t, c.node, "status", 0, `old Envoy admin \(v\S+, envoy 1\.\S+\), replaced at \S+: `+holders)
-	awaitRegistrarOutput(t, c.node, "check", 0, `note: the old Envoy admin \(v.*`+holders+".*reconnect --outdated --node ")
+	c.awaitOldEnvoyCheck(t, `note: the old Envoy admin \(v.*`+holders+".*reconnect --outdated --node ")
 	before := c.listOldEnvoys(t)[0]
 	c.restartRegistrarAbruptly(t)
 	wait.Until(t, "the same drain", func() bool {
@@ -145,7 +160,7 @@ func TestOutdatedConnections(t *testing.T) {
 	lastWeek := time.Now().AddDate(0, 0, -8)
 	must(t, errors.Join(os.Chtimes(before.Admin, lastWeek, lastWeek), os.Chtimes(before.Admin+".draining", lastWeek, lastWeek)))
 	c.restartRegistrarAbruptly(t)
-	awaitRegistrarOutput(t, c.node, "check", 0, "warning: an old Envoy has had no security fix for 8 days: admin .*"+holders)
+	c.awaitOldEnvoyCheck(t, "warning: an old Envoy has had no security fix for 8 days: admin .*"+holders)
 
 	awaitRegistrarOutput(t, c.node, "reconnect -A", 0, "^reset 0 plaintext")
 	awaitRegistrarOutput(t, c.node, "reconnect -A --outdated --dry-run", 0, "shop/a-client - old Envoy admin 6 ", "would reset 16 outdated")
@@ -190,7 +205,7 @@ func TestOldEnvoysCloseGradually(t *testing.T) {
 	exited := c.replaceEnvoy(t)
 	second := s.connectServices(t)
 	c.replaceEnvoy(t)
-	awaitRegistrarOutput(t, c.node, "check", 0, "note: the next upgrade or replacement of the data plane would reset the connections of admin on ")
+	c.awaitOldEnvoyCheck(t, "note: the next upgrade or replacement of the data plane would reset the connections of admin on ")
 	oldest.wantOpen(t)
 
 	third, socket := connectMany(), c.node.AdminPath(c.node.Envoy)
@@ -208,6 +223,12 @@ func TestOldEnvoysCloseGradually(t *testing.T) {
 	wait.Until(t, "both old Envoys", func() bool { return len(c.listOldEnvoys(t)) == 2 })
 	awaitDrain(t, socket, time.Now().Add(8*time.Second))
 	third.wantGradualResets(t)
+
+	// An old Envoy accepts nothing, so it does not make the node ready.
+	must(t, c.node.Envoy.Kill())
+	awaitRegistrarOutput(t, c.node, "check", 2, "data plane FAILED: only old Envoys are connected")
+	awaitRegistrarOutput(t, c.node, "reconnect -A --outdated", 2, "skipped the pods on .*only old Envoys")
+	must(t, errors.Join(c.node.StartEnvoy(t.Context()), c.node.WaitReady(t.Context())))
 	second.wantOpen(t)
 }
 

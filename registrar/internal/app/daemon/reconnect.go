@@ -2,7 +2,6 @@ package daemon
 
 import (
 	"cmp"
-	"context"
 	"net/http"
 	"net/netip"
 	"time"
@@ -46,15 +45,20 @@ func (p latePlaintext) TakeNewDestinations() map[netip.AddrPort]time.Time {
 
 func (d *daemon) handleReconnect(w http.ResponseWriter, r *http.Request) {
 	selector := bypass.Selector{Namespace: r.FormValue("namespace"), Client: r.FormValue("client")}
-	if r.FormValue("outdated") == "true" {
-		process.WriteJSON(w, d.reconnectOutdated(r.Context(), selector, r.FormValue("reset") == "true"))
-		return
-	}
+	isOutdated, isDryRun := r.FormValue("outdated") == "true", r.FormValue("reset") != "true"
 	// A working connection must not be reset while a new one would fail, and without the Services the list would be empty.
 	switch problem := cmp.Or(d.publisher.Missing(), d.publisher.Kube().Problem()); {
 	case problem != "":
 		process.WriteJSON(w, status.BypassReport{Problems: []string{"skipped the pods on " + d.cfg.Mesh.Node + ": " + problem}})
-	case r.FormValue("reset") != "true":
+	case isOutdated && isDryRun:
+		process.WriteJSON(w, d.newOutdatedFinder().List(r.Context(), selector))
+	case isOutdated:
+		report := d.newOutdatedFinder().Reset(r.Context(), selector)
+		for _, o := range report.Outdated {
+			d.log.Info("reset outdated connections on request", "pod", o.FormatPod(), "path", o.Path, "connections", o.Connections)
+		}
+		process.WriteJSON(w, report)
+	case isDryRun:
 		process.WriteJSON(w, d.newBypassFinder().List(selector))
 	default:
 		report := d.newBypassFinder().Reset(selector)
@@ -63,22 +67,4 @@ func (d *daemon) handleReconnect(w http.ResponseWriter, r *http.Request) {
 		}
 		process.WriteJSON(w, report)
 	}
-}
-
-func (d *daemon) reconnectOutdated(ctx context.Context, selector bypass.Selector, reset bool) status.BypassReport {
-	problem := d.publisher.Missing()
-	if problem == "" && reset && !d.handover.HasSuccessor() {
-		problem = "no Envoy accepts new connections"
-	}
-	switch {
-	case problem != "":
-		return status.BypassReport{Problems: []string{"skipped the pods on " + d.cfg.Mesh.Node + ": " + problem}}
-	case !reset:
-		return d.newOutdatedFinder().List(ctx, selector)
-	}
-	report := d.newOutdatedFinder().Reset(ctx, selector)
-	for _, o := range report.Outdated {
-		d.log.Info("reset outdated connections on request", "pod", o.FormatPod(), "path", o.Path, "connections", o.Connections)
-	}
-	return report
 }

@@ -133,8 +133,8 @@ func (m *Manager) listOldAt(now time.Time) []OldEnvoy {
 	return old
 }
 
-// HasSuccessor reports whether a connected Envoy accepts new connections.
-func (m *Manager) HasSuccessor() bool {
+// hasSuccessor reports whether a connected Envoy accepts new connections.
+func (m *Manager) hasSuccessor() bool {
 	return slices.ContainsFunc(m.cfg.Envoys.Envoys(), func(e cache.Envoy) bool { return !e.Draining && !e.Behind })
 }
 

@@ -44,3 +44,10 @@ func TestOldEnvoys(t *testing.T) {
 		}
 	}
 }
+
+// An upgrade can raise the minimum version of Envoy while an old one runs.
+func TestOldEnvoyMayHaveOldVersion(t *testing.T) {
+	t.Parallel()
+	doc := status.Document{Envoy: []status.Envoy{{Agent: "envoy 1.39.0", Admin: "a"}}, OldEnvoys: []status.OldEnvoy{{Admin: "a"}}}
+	wantOutput(t, NodeFacts{Status: doc}, "too old")
+}

@@ -323,6 +323,8 @@ func (p *Publisher) checkReadyLocked() error {
 		return errors.New("the registry is not synced yet")
 	case !p.connected:
 		return fmt.Errorf("no Envoy is connected to %s: %w", p.cfg.XDSSocket, model.Fix("start the node's Envoy, or check its log"))
+	case len(p.cache.AcceptingNodes()) == 0 && p.cache.Metrics().Envoys > 0:
+		return fmt.Errorf("only old Envoys are connected to %s: %w", p.cfg.XDSSocket, model.Fix("start the node's current Envoy, or check its log"))
 	}
 	return nil
 }
