@@ -11,11 +11,13 @@ import (
 	"github.com/portolan-mesh/portolan/plugins/connection"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/descriptors"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
-	"github.com/portolan-mesh/portolan/registrar/internal/pod/inbound"
 )
 
 // nodeNetns is the node's network namespace. Only locked threads leave it, and the main thread can be one of them.
 const nodeNetns = "/proc/thread-self/ns/net"
+
+// CutFunc is inbound.Cut.
+type CutFunc func(netns string, connections, dialed []connection.Open) (int, error)
 
 // Connections are the sockets that an Envoy has in one pod, or on the node for the ingress.
 type Connections struct {
@@ -23,6 +25,8 @@ type Connections struct {
 	Pod *model.Pod
 	// Accepted come from the pod's own clients and from its callers. Envoy forwards them on Dialed.
 	Accepted, Dialed []connection.Open
+
+	cut CutFunc
 }
 
 // ListConnections returns the connections of the Envoy with this admin socket, for each pod that has some. The result is
@@ -35,7 +39,7 @@ func (m *Manager) ListConnections(ctx context.Context, admin string) ([]Connecti
 	var all []Connections
 	add := func(pod *model.Pod, netns string) error {
 		open, err := connection.List(netns)
-		c := Connections{Pod: pod}
+		c := Connections{Pod: pod, cut: m.cfg.Cut}
 		for _, o := range open {
 			switch {
 			case !inodes[o.Inode()]:
@@ -87,12 +91,12 @@ func (c Connections) ListStreams() []connection.Open {
 	return c.Accepted
 }
 
-// Reset resets some of the sockets, and returns how many were still open.
+// Reset resets some of the sockets that ListConnections has returned, and returns how many were still open.
 func (c Connections) Reset(selected []connection.Open) (int, error) {
 	if c.Pod == nil {
 		return connection.ResetAll(nodeNetns, selected)
 	}
-	return inbound.Cut(c.Pod.Netns, selected, c.Dialed)
+	return c.cut(c.Pod.Netns, selected, c.Dialed)
 }
 
 // ResetAll resets all the sockets, without waiting for Envoy to pass the resets on.

@@ -39,6 +39,8 @@ type Config struct {
 	MigrationDir string
 	// Node is the node's name, and Release this program's version.
 	Node, Release string
+	// Cut resets connections in a pod.
+	Cut CutFunc
 	// CloseTime is the longest time over which an old Envoy's connections are reset.
 	CloseTime time.Duration
 	Log       *slog.Logger
