@@ -156,9 +156,9 @@ func TestOutdatedConnections(t *testing.T) {
 	wait.Until(t, "the same drain", func() bool {
 		return slices.ContainsFunc(c.listOldEnvoys(t), func(e oldEnvoy) bool { return e.Since.Equal(before.Since) })
 	})
-	// The socket's time tells the registrar which Envoy the marker belongs to.
+	// The socket's time is the beginning of the drain.
 	lastWeek := time.Now().AddDate(0, 0, -8)
-	must(t, errors.Join(os.Chtimes(before.Admin, lastWeek, lastWeek), os.Chtimes(before.Admin+".draining", lastWeek, lastWeek)))
+	must(t, os.Chtimes(before.Admin, lastWeek, lastWeek))
 	c.restartRegistrarAbruptly(t)
 	c.awaitOldEnvoyCheck(t, "warning: an old Envoy has had no security fix for 8 days: admin .*"+holders)
 

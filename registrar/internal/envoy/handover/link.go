@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/descriptors"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
 )
 
@@ -36,7 +37,7 @@ func (m *Manager) Run(ctx context.Context) {
 	check := time.NewTicker(linkInterval)
 	defer check.Stop()
 	for {
-		m.updateDrains(ctx)
+		m.updateDrains()
 		m.updateLink(ctx)
 		select {
 		case <-ctx.Done():
@@ -68,7 +69,6 @@ func (m *Manager) updateLink(ctx context.Context) {
 	}
 	m.link.target, m.link.failed = path, ""
 	removeStaleSockets(ctx, m.cfg.Link)
-	removeStaleMarkers(filepath.Dir(m.cfg.Link))
 }
 
 // chooseLinkTarget returns the admin socket of the newest configured Envoy. It returns "" if there is none, or if
@@ -105,10 +105,11 @@ func replaceLink(path, target string) error {
 	return errors.Join(os.Symlink(target, next), os.Rename(next, path))
 }
 
-// removeStaleSockets removes the sockets next to path that Envoys have left behind.
+// removeStaleSockets removes the sockets next to path that Envoys and their drains have left behind.
 func removeStaleSockets(ctx context.Context, path string) {
 	sockets, _ := filepath.Glob(filepath.Join(filepath.Dir(path), "*.sock")) // the pattern is valid
-	for _, s := range sockets {
+	shared, _ := filepath.Glob(filepath.Join(filepath.Dir(path), "*"+descriptors.Suffix))
+	for _, s := range slices.Concat(sockets, shared) {
 		// An Envoy that is just starting may not accept yet.
 		if info, err := os.Lstat(s); err != nil || info.Mode().Type() != fs.ModeSocket || time.Since(info.ModTime()) < time.Minute {
 			continue

@@ -2,14 +2,11 @@ package handover
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"maps"
-	"os"
 	"slices"
 	"time"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/admin"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
 )
 
@@ -78,20 +75,13 @@ func (m *Manager) SetDeadline(path string, deadline time.Time) {
 
 // updateDrains recognizes the old Envoys that have reconnected, also if no command reports their drain any more, and
 // forgets those that have exited.
-func (m *Manager) updateDrains(ctx context.Context) {
+func (m *Manager) updateDrains() {
 	m.closing.Lock()
 	defer m.closing.Unlock()
 	envoys := m.cfg.Envoys.Envoys()
 	for _, e := range envoys {
-		if e.Draining || e.Admin == "" || readMarker(e.Admin).IsZero() {
-			continue
-		}
-		switch open, err := countSockets(ctx, admin.Socket(e.Admin)); {
-		case err != nil: // the next call tries again
-		case open == 0:
+		if !e.Draining && !readMarker(e.Admin).IsZero() {
 			m.beginDrain(e.Admin)
-		default: // the marker is an earlier Envoy's, and the clock was set back
-			_ = os.Remove(e.Admin + markerSuffix)
 		}
 	}
 	m.mu.Lock()

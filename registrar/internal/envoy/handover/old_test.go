@@ -1,7 +1,6 @@
 package handover
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -139,24 +138,18 @@ func TestPaceIsEven(t *testing.T) {
 	}
 }
 
-// A marker lasts as long as its Envoy's socket, and says nothing about the next Envoy at that path.
+// A marker needs no file that an uninstallation would leave, and says nothing about the next Envoy at the same path.
 func TestMarker(t *testing.T) {
 	t.Parallel()
-	admin, since := filepath.Join(t.TempDir(), "a.sock"), time.Now().Add(time.Hour).Round(time.Second)
-	if err := errors.Join(os.WriteFile(admin, nil, 0o600), writeMarker(admin, since)); err != nil {
-		t.Fatal(err)
+	admin, since := serveAdmin(t), time.Now().Add(-time.Hour)
+	if err := writeMarker(admin, since); err != nil || !readMarker(admin).Equal(since) {
+		t.Errorf("got %s (%v), want %s", readMarker(admin), err, since)
 	}
-	removeStaleMarkers(filepath.Dir(admin))
-	if got := readMarker(admin); !got.Equal(since) {
-		t.Errorf("got %s, want %s", got, since)
+	if files, err := os.ReadDir(filepath.Dir(admin)); len(files) != 1 {
+		t.Errorf("got the files %v (%v), want only the socket", files, err)
 	}
-	if err := os.Chtimes(admin, since, since.Add(time.Second)); err != nil || !readMarker(admin).IsZero() {
-		t.Errorf("with a newer socket: got %s (%v)", readMarker(admin), err)
-	}
-	err := os.Remove(admin)
-	removeStaleMarkers(filepath.Dir(admin))
-	if left, _ := os.ReadDir(filepath.Dir(admin)); err != nil || len(left) > 0 {
-		t.Errorf("without the socket, %v is left (%v)", left, err)
+	if err := os.Rename(serveAdmin(t), admin); err != nil || !readMarker(admin).IsZero() {
+		t.Errorf("with a new socket: got %s (%v)", readMarker(admin), err)
 	}
 }
 
