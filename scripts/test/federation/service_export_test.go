@@ -1,10 +1,14 @@
 package federation
 
 import (
+	"bufio"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -26,6 +30,7 @@ func TestServiceExport(t *testing.T) {
 	t.Run("rollout", w.checkOwnerRollout)
 	t.Run("mesh hostname of the same name", w.checkNamesake)
 	t.Run("different protocols", w.checkProtocols)
+	t.Run("first request entry", w.checkFirstRequestEntry)
 	t.Run("strict pod and restart", w.checkStrictRestart)
 }
 
@@ -76,6 +81,28 @@ func (w failoverWorld) checkExportProblems(t *testing.T) {
 	if conn, err := w.A.Mesh.Dial(t.Context(), foreign.IP.String()+":15008"); err == nil {
 		_ = conn.Close()
 		t.Error("the pod of another namespace listens for peers")
+	}
+}
+
+// checkFirstRequestEntry checks that a peer's raw TCP connection is reset if it could bypass a new request entry. Its filter
+// chain stays, so Envoy would not close it.
+func (w failoverWorld) checkFirstRequestEntry(t *testing.T) {
+	a := deploy(t, w.A, "paths", nil)
+	w.A.Export(t, federationv1alpha1.Export{Service: "paths.shop.svc"})
+	address := createImport(t, w.B, "paths", "mesh-a").Address(5432)
+	awaitTCP(t, w.web, address, "paths-a")
+	conn, err := w.web.Dial(t.Context(), "tcp", address)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = conn.Close() }()
+	lines := bufio.NewReader(conn)
+	if _, err := lines.ReadString('\n'); errors.Join(err, conn.SetReadDeadline(time.Now().Add(waitTimeout))) != nil {
+		t.Fatalf("no banner: %v", err)
+	}
+	w.A.AnnotatePod(t, &node.Pod{Spec: a.pod.Endpoint.Spec}, map[string]string{annotation.KeyAllow: "*=anyone; 5432=anyone; 5432 /admin=none"})
+	if _, err := lines.ReadByte(); !errors.Is(err, syscall.ECONNRESET) {
+		t.Errorf("the connection got %v, want a reset", err)
 	}
 }
 
