@@ -80,7 +80,7 @@ func startPipeline(t *testing.T, s setting) *pipeline {
 	p.cache = cache.New(cache.Config{})
 	p.publisher, err = publisher.New(publisher.Config{
 		Engine: engine, Cache: p.cache, Catalog: entries, Names: s.names, Log: s.log,
-		Domain: domain, TrustDomain: domain, VIPRanges: vipRanges(), FlatNamespaces: flatNamespaces(),
+		Domain: domain, TrustDomain: domain, VIPRanges: vipRanges(),
 		XDSSocket: "xds.sock", Now: time.Now,
 	})
 	must(t, err)

@@ -35,8 +35,6 @@ type Config struct {
 	Domain      string
 	TrustDomain string
 	VIPRanges   []netip.Prefix
-	// FlatNamespaces are the namespaces whose services also have a one-label name.
-	FlatNamespaces []string
 	// Self is this node's locality at the start; load assignments prefer it.
 	Self model.Locality
 	// Exports may be nil if nothing is exported.

@@ -228,7 +228,7 @@ func newFixture(t *testing.T, configure ...func(*Config)) *fixture {
 	c := cache.New(cache.Config{Clock: f.clock, Admin: (*corev3.Node).GetId}) // each node ID is a separate Envoy
 	cfg := Config{
 		Engine: engine, Cache: c, Catalog: f.saved, Names: f.names, Log: slog.New(slog.NewTextHandler(f.log, &slog.HandlerOptions{Level: slog.LevelDebug})),
-		Domain: domain, TrustDomain: domain, VIPRanges: vips, FlatNamespaces: []string{"default"},
+		Domain: domain, TrustDomain: domain, VIPRanges: vips,
 		XDSSocket: "xds.sock", Now: time.Now, Exports: f.offered, Ingress: []netip.AddrPort{netip.MustParseAddrPort("0.0.0.0:15443")},
 		IngressIdentity: ingressOf(domain),
 	}
