@@ -91,7 +91,7 @@ func listInputPods(t *testing.T) []resource.Pod {
 	unnamed := resourcetest.NewUnnamedPod("unnamed", "account")
 	unnamed.Domain, unnamed.VIPRanges = resourcetest.Domain, resourcetest.VIPRanges()
 	unnamed.Exports = []resource.Export{resourcetest.NewKubeExport(80, 8080, port.HTTP), resourcetest.NewKubeExport(5432, 5432, port.TCP)}
-	return []resource.Pod{full, unnamed, newPod("http", "8080"), newPod("tcp", "5432=tcp")}
+	return []resource.Pod{full, unnamed, newPod("http", "8080"), newPod("unhealthy", "8080", export(8080, false)), newPod("tcp", "5432=tcp")}
 }
 
 func newIngressParams() resource.IngressParams {
@@ -195,6 +195,11 @@ func checkInputs[T any](t *testing.T, params T, build func(T) listenerSet) {
 // A listener changes exactly when its inputs do. The test finds the parameters by reflection, so it covers new ones.
 func TestInputsChangeWithListener(t *testing.T) {
 	t.Parallel()
+	for field, value := range reflect.ValueOf(listInputPods(t)[0]).Fields() {
+		if value.IsZero() && value.Kind() != reflect.Bool { // a builder might refuse every variation of a zero value
+			t.Errorf("set %s in the first pod of listInputPods", field.Name)
+		}
+	}
 	for _, p := range listInputPods(t) {
 		checkInputs(t, p, buildPodListeners)
 	}
