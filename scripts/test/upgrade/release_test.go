@@ -59,7 +59,7 @@ func (n *streamNode) awaitWaiting(t *testing.T, envoy *node.Process) {
 		switch {
 		case err == nil:
 			t.Fatal("the new Envoy is ready with another release's listeners")
-		case !strings.Contains(err.Error(), "waits for a registrar of its own release"):
+		case !strings.Contains(err.Error(), "waits for a registrar of its release"):
 			return err.Error()
 		}
 		return ""
@@ -115,7 +115,7 @@ func TestStreamsOverRelease(t *testing.T) {
 		n.replaceRegistrar(t, otherRelease) // a restart must not end the wait
 		nodetest.AddPod(t, n.Node, newServingPod(shop, "late", nil))
 		n.awaitWaiting(t, third)
-		n.checkStatus(t, "it waits for a registrar of its own release")
+		n.checkStatus(t, "it waits for a registrar of its release")
 	})
 	n.callDuring(t, "the registrar is rolled back", func() {
 		n.replaceRegistrar(t, today)

@@ -21,7 +21,7 @@ type Envoy struct {
 	// not acknowledged. It is empty if everything is acknowledged.
 	Missing string
 	// Behind is true if it has rejected part of its configuration while another Envoy has rejected nothing, or if it
-	// waits for a registrar of its own release. It then receives no listeners, and awaits ignore it.
+	// waits for a registrar of its release. It then receives no listeners, and awaits ignore it.
 	Behind bool
 	// Kept counts the listeners that it keeps from another release, and that this registrar would build differently.
 	Kept int

@@ -10,7 +10,7 @@ import (
 
 // Envoy closes the connections of a listener that it replaces, and two releases can build different listeners from the
 // same inputs. A running Envoy therefore keeps another release's listener until the inputs change, and a new Envoy waits
-// for a registrar of its own release.
+// for a registrar of its release.
 
 // NewListener is like Cache.NewResource for a listener that was built from these inputs. Every release must describe the
 // same inputs with the same text.
@@ -57,7 +57,7 @@ func (s *subscription) countKept() (n int) {
 }
 
 // SetLeaving records that the Envoy with this admin socket needs a successor now. A new Envoy then stops waiting for a
-// registrar of its own release. The mark lasts until the Envoy reconnects.
+// registrar of its release. The mark lasts until the Envoy reconnects.
 func (c *Cache) SetLeaving(admin string) {
 	c.mu.Lock()
 	defer c.flushAndUnlock()
@@ -97,6 +97,6 @@ func (cl *client) servesLocked() bool {
 
 // describeRelease returns Envoy.Missing for an Envoy that awaits its release.
 func (cl *client) describeRelease() string {
-	return fmt.Sprintf("it waits for a registrar of its own release, %s, while another Envoy serves the node: this registrar is %s",
+	return fmt.Sprintf("it waits for a registrar of its release, %s, while another Envoy serves the node: this registrar is %s",
 		cmp.Or(cl.release, "v0.6.0"), cl.set.release)
 }

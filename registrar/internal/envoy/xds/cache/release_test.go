@@ -102,7 +102,7 @@ func TestNewEnvoyAwaitsRelease(t *testing.T) {
 				time.Sleep(time.Hour)
 				m.setListener("in", "1", "80")
 				m.checkResponses(fresh, 0, "cluster")
-				m.checkMissing("v2: it waits for a registrar of its own release, v2, while another Envoy serves the node: this registrar is v1", "v1: ")
+				m.checkMissing("v2: it waits for a registrar of its release, v2, while another Envoy serves the node: this registrar is v1", "v1: ")
 				m.checkOutcome(m.beginAwait(newKey(cache.Listener, "in")), "acknowledged")
 				end(m, old, closeOld)
 				synctest.Wait()

@@ -11,8 +11,8 @@ import (
 )
 
 // Inputs describes the parameters on which one listener depends. A running Envoy keeps another release's listener while they
-// are equal, so they must change exactly when the listener does, and each release must write them in the same way. Add a new
-// input only if it differs from its default.
+// are equal, so they must change exactly when the listener does, and each release must write them in the same way. Omit a new
+// parameter while it has its default value.
 type Inputs string
 
 // NoInputs are the inputs of a listener without parameters.
