@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -85,11 +86,20 @@ func (n *streamNode) checkStatus(t *testing.T, want string) {
 	}
 }
 
-// beginDrain returns while the Envoy still has connections.
+// beginDrain runs `registrar envoy drain` until the test ends, and returns once the Envoy accepts nothing new.
 func (n *streamNode) beginDrain(t *testing.T, envoy *node.Process) {
 	t.Helper()
-	_, err := n.DrainEnvoy(t.Context(), envoy, "--limit=1ms")
-	must(t, err)
+	var running sync.WaitGroup
+	t.Cleanup(running.Wait)
+	running.Go(func() {
+		if _, err := n.DrainEnvoy(t.Context(), envoy); err != nil && t.Context().Err() == nil {
+			t.Error(err)
+		}
+	})
+	wait.Until(t, "the Envoy drains", func() bool {
+		err := n.CheckEnvoyReady(t.Context(), envoy)
+		return err != nil && strings.Contains(err.Error(), "is draining")
+	})
 }
 
 // Streams stay open and no call fails through an upgrade to a release with other listeners, which replaces the registrar first, and
@@ -133,8 +143,8 @@ func TestWaitingEnvoyTakesOver(t *testing.T) {
 	first, original, held := n.Envoy, n.dumpListeners(t), n.holdAllStreams(t)
 	n.callDuring(t, "the waiting Envoy is deleted", func() {
 		unwanted := n.startWaitingEnvoy(t, otherRelease)
-		n.beginDrain(t, unwanted)
-		must(t, unwanted.Stop(t.Context()))
+		_, err := n.DrainEnvoy(t.Context(), unwanted)
+		must(t, errors.Join(err, unwanted.Stop(t.Context())))
 	})
 	n.callDuring(t, "the serving Envoy is deleted", func() {
 		second := n.startWaitingEnvoy(t, otherRelease)
