@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -44,15 +45,11 @@ func TestConnectionsEndAtTheDrainLimit(t *testing.T) {
 	if _, err := n.SurgeEnvoy(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	limit := make(chan error, 1)
-	go func() {
-		// The limit is longer than the time for which Envoy itself drains a changed listener.
-		out, err := n.DrainEnvoy(t.Context(), old, "--limit", "6s", "--successor-timeout", "1s")
-		if err == nil && !strings.Contains(out, "the limit of 6s has passed") {
-			err = fmt.Errorf("the drain has ended before its limit: %q", out)
-		}
-		limit <- err
-	}()
+	// A registrar that knew of the limit would reset the connections before it.
+	unlimited, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	var draining sync.WaitGroup
+	draining.Go(func() { _, _ = n.DrainEnvoy(unlimited, old) })
 	wait.Within(t, readyTimeout, func() string {
 		text, err := n.StatusText(t.Context())
 		words := strings.Join(strings.Fields(text), " ")
@@ -66,8 +63,11 @@ func TestConnectionsEndAtTheDrainLimit(t *testing.T) {
 	if err := n.Registrar.Kill(); err != nil {
 		t.Fatal(err)
 	}
-	if err := <-limit; err != nil {
-		t.Fatal(err)
+	cancel()
+	draining.Wait()
+	// The limit is longer than the time for which Envoy itself drains a changed listener.
+	if out, err := n.DrainEnvoy(t.Context(), old, "--limit", "6s", "--successor-timeout", "1s"); err != nil || !strings.Contains(out, "the limit of 6s has passed") {
+		t.Fatalf("the drain has not ended at its limit: %q, %v", out, err)
 	}
 	for _, s := range held {
 		s.mustExchange(t)
