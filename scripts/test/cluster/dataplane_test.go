@@ -124,7 +124,6 @@ func TestRolledDataplane(t *testing.T) {
 			c.kubectl(t, "-n", meshNamespace, "rollout", "restart", "daemonset/portolan-registrar")
 			c.kubectl(t, "-n", meshNamespace, "rollout", "status", "--timeout=5m", "daemonset/portolan-registrar")
 		}
-		// Do not use rollout status, which would wait until the old pods have terminated.
 		wait.Within(t, waitTimeout, func() string {
 			time.Sleep(statusInterval)
 			return c.notDraining(t.Context(), i+1)

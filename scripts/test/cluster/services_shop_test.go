@@ -100,23 +100,30 @@ type shop struct {
 	outsider *corev1.Pod
 }
 
+// renderDatabase returns PostgreSQL on node2 with its Service, and the pod tools on node1. root is the repository.
+func renderDatabase(root string) string {
+	programs := filepath.Join(root, "bin/applications")
+	const postgres = "initdb --no-sync --username=postgres --auth=trust --pgdata=/data/db; echo 'host all all all trust' >> /data/db/pg_hba.conf; " +
+		"exec postgres -D /data/db -c 'listen_addresses=*' -c unix_socket_directories= -c fsync=off"
+	return strings.Join([]string{
+		renderService("database", "database", "ports: [{port: 5432}]"),
+		strings.NewReplacer("NAME", "database", "NODE", "node2", "SCRIPT", postgres, "PROGRAMS", programs,
+			"PROBE", "readinessProbe: {tcpSocket: {port: 5432}, periodSeconds: 1}").Replace(debianPod),
+		strings.NewReplacer("NAME", "tools", "NODE", "node1", "SCRIPT", "exec sleep 1d", "PROGRAMS", programs, "PROBE", "").Replace(debianPod),
+	}, "")
+}
+
 // startShop starts the application without the label, and waits until its Services work.
 func startShop(t *testing.T, namespace string) *shop {
 	t.Helper()
 	outside := namespace + "-outside"
 	s := &shop{cluster: newScenario(t, namespace, outside), namespace: namespace}
-	programs := filepath.Join(s.lab.Root, "bin/applications")
-	const postgres = "initdb --no-sync --username=postgres --auth=trust --pgdata=/data/db; echo 'host all all all trust' >> /data/db/pg_hba.conf; " +
-		"exec postgres -D /data/db -c 'listen_addresses=*' -c unix_socket_directories= -c fsync=off"
 	s.apply(t, namespace, strings.Join([]string{
 		renderService("payments", "payments", httpPort),
 		renderService("unused", "payments", httpPort),
 		renderService("orders", "orders", "ports: [{name: grpc, port: 9090}]"),
-		renderService("database", "database", "ports: [{port: 5432}]"),
 		renderService("store", "store", "clusterIP: None, ports: [{port: 7000}]"),
-		strings.NewReplacer("NAME", "database", "NODE", "node2", "SCRIPT", postgres, "PROGRAMS", programs,
-			"PROBE", "readinessProbe: {tcpSocket: {port: 5432}, periodSeconds: 1}").Replace(debianPod),
-		strings.NewReplacer("NAME", "tools", "NODE", "node1", "SCRIPT", "exec sleep 1d", "PROGRAMS", programs, "PROBE", "").Replace(debianPod),
+		renderDatabase(s.lab.Root),
 		renderDaemonSet("payments", renderContainer("http:8080", "ports: [{containerPort: 8080}], readinessProbe: {httpGet: {port: 8080}, periodSeconds: 1}")),
 		renderDaemonSet("orders", renderContainer("h2:9090", "")),
 		fmt.Sprintf(storeSet, renderContainer("tcp:7000", "")),

@@ -49,10 +49,11 @@ type drainRig struct {
 func newDrainRig(t *testing.T, since time.Time) *drainRig {
 	t.Helper()
 	dir := t.TempDir()
-	r := &drainRig{dir: dir, requests: make(chan url.Values, 100), asked: make(chan struct{}, 100), envoyConfig: envoyConfig{
+	r := &drainRig{
+		dir: dir, requests: make(chan url.Values, 100), asked: make(chan struct{}, 100),
 		Socket: filepath.Join(dir, "admin"), Admin: filepath.Join(dir, "old.sock"), NetnsDir: filepath.Join(dir, "netns"),
 		SuccessorTimeout: time.Millisecond, RollbackLimit: time.Millisecond,
-	}}
+	}
 	r.isSupervised.Store(true)
 	r.isUp.Store(true)
 	r.registrar = serveAt(t, r.Socket, func(w http.ResponseWriter, req *http.Request) {
