@@ -28,9 +28,9 @@ spec:
       shareProcessNamespace: true
       dnsPolicy: Default
       priorityClassName: system-node-critical
-      # The deadline for the connections of a replaced pod: a year. Change it together with the --limit of the preStop hook,
-      # which closes them gradually before then.
-      terminationGracePeriodSeconds: 31536000
+      # The deadline for the connections of a replaced pod. Change it together with the --limit of the preStop hook, which
+      # closes them gradually before then.
+      terminationGracePeriodSeconds: 900
       # Without this type, enforcing SELinux denies unprivileged containers access to the host directories and sockets
       # below, and to other pods' network namespaces.
       securityContext: {seLinuxOptions: {type: spc_t}}
@@ -110,7 +110,7 @@ spec:
           failureThreshold: 1000000 # it may wait for the registrar indefinitely
         lifecycle:
           preStop:
-            exec: {command: [/usr/local/bin/registrar, envoy, drain, --dns-socket=/run/portolan/dns/dns.sock, --limit=31536000s]}
+            exec: {command: [/usr/local/bin/registrar, envoy, drain, --dns-socket=/run/portolan/dns/dns.sock, --limit=900s]}
         # Until the old pod drains, the old mesh DNS responds to this probe.
         livenessProbe:
           httpGet: {host: 127.0.0.1, port: 15071, path: /healthz}
