@@ -96,8 +96,7 @@ func (m *Manager) closeOld(ctx context.Context) {
 		}
 		next, now := map[string]pace{}, time.Now()
 		for _, e := range m.listOldAt(now) {
-			// Only a deadline justifies a reset while a new connection would fail.
-			if e.Closing.Reason == "" || now.Before(e.Closing.Start) || e.Closing.Reason != HasDeadline && !m.hasSuccessor() {
+			if e.Closing.Reason == "" || now.Before(e.Closing.Start) {
 				continue
 			}
 			p, hasBegun := paces[e.Admin]

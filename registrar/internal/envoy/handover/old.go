@@ -106,6 +106,7 @@ func (m *Manager) listOldAt(now time.Time) []OldEnvoy {
 		}
 	}
 	slices.SortFunc(old, func(a, b OldEnvoy) int { return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.Admin, b.Admin)) })
+	hasSuccessor := slices.ContainsFunc(envoys, func(e cache.Envoy) bool { return !e.Draining && !e.Behind })
 	kept := 0
 	for i, e := range slices.Backward(old) {
 		var reason Reason
@@ -118,14 +119,12 @@ func (m *Manager) listOldAt(now time.Time) []OldEnvoy {
 			kept++
 			old[i].IsLastAllowed, old[i].IsFromPrevious = kept == maxOld, behind == 1
 		}
+		if !hasSuccessor { // only a deadline justifies a reset while a new connection would fail
+			reason = ""
+		}
 		old[i].Closing = m.planClosing(m.drains[e.Admin], reason, now)
 	}
 	return old
-}
-
-// hasSuccessor reports whether a connected Envoy accepts new connections.
-func (m *Manager) hasSuccessor() bool {
-	return slices.ContainsFunc(m.cfg.Envoys.Envoys(), func(e cache.Envoy) bool { return !e.Draining && !e.Behind })
 }
 
 // countReleasesBehind returns at least how many releases lie between a version and the current one, without counting

@@ -99,6 +99,22 @@ func TestNodesCloseAtDifferentTimes(t *testing.T) {
 	}
 }
 
+// The resets would otherwise all be due when the node has an Envoy again.
+func TestClosingBeginsAgainAfterOutage(t *testing.T) {
+	t.Parallel()
+	now := time.Now()
+	m := newOldManager("node1", now, "v0.9.0", "v0.9.0", "v0.9.0")
+	all, first := m.cfg.Envoys.(connected), m.listOldAt(now)[0].Closing
+	m.cfg.Envoys = all[:3]
+	if w := m.listOldAt(first.Start)[0].Closing; w != (Window{}) {
+		t.Errorf("without a successor: got %+v", w)
+	}
+	m.cfg.Envoys = all
+	if w := m.listOldAt(first.End)[0].Closing; w.Start.Sub(first.End) != first.Start.Sub(now) {
+		t.Errorf("after the outage: got %+v, and %+v before", w, first)
+	}
+}
+
 func TestDeadlineWindow(t *testing.T) {
 	t.Parallel()
 	const year = 365 * 24 * time.Hour

@@ -11,13 +11,13 @@ import (
 // workersStat is 1 once Envoy has started its workers.
 const workersStat = "listener_manager.workers_started"
 
-// CheckWorkers returns nil if one of the Envoys has started its workers and is not draining. Envoy
+// CheckWorkers returns nil if one of the Envoys has started its workers and is neither draining nor behind. Envoy
 // acknowledges its first listeners earlier, while their ports still refuse connections. An Envoy whose admin
 // interface this process cannot open counts as started.
 func CheckWorkers(ctx context.Context, envoys Envoys) error {
 	failure := errors.New("no Envoy has started its workers")
 	for _, e := range envoys.Envoys() {
-		if e.Draining {
+		if e.Draining || e.Behind {
 			continue
 		}
 		if e.Admin == "" {

@@ -26,6 +26,7 @@ func TestCheckWorkers(t *testing.T) {
 	}{
 		"starting":           {connected{{Admin: path}}, false},
 		"draining":           {connected{{Draining: true}, {Admin: path}}, false},
+		"behind":             {connected{{Behind: true}, {Admin: path}}, false},
 		"no admin interface": {connected{cache.Envoy{}}, true},
 		"missing socket":     {connected{{Admin: path}, {Admin: filepath.Join(dir, "missing.sock")}}, true},
 	} {

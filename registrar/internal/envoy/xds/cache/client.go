@@ -29,8 +29,8 @@ type client struct {
 	release string
 	// draining is true if the Envoy no longer opens listeners. See SetDraining.
 	draining bool
-	// isLeaving is true after SetLeaving.
-	isLeaving bool
+	// leavesUntil is when the mark of SetLeaving expires.
+	leavesUntil time.Time
 	// answered is true once the client has acknowledged or rejected a response.
 	answered bool
 	node     *corev3.Node

@@ -23,8 +23,6 @@ type Envoy struct {
 	// Behind is true if it has rejected part of its configuration while another Envoy has rejected nothing, or if it
 	// waits for a registrar of its release. It then receives no listeners, and awaits ignore it.
 	Behind bool
-	// Kept counts the listeners that it keeps from another release, and that this registrar would build differently.
-	Kept int
 }
 
 // Envoys returns the connected Envoys of this node, in the order in which they connected.
@@ -34,10 +32,7 @@ func (c *Cache) Envoys() []Envoy {
 	var out []Envoy
 	for _, cl := range slices.SortedFunc(maps.Keys(c.clients.byService[ADS]), func(a, b *client) int { return cmp.Compare(a.id, b.id) }) {
 		if cl.node != nil && cl.isLocalEnvoyLocked() {
-			out = append(out, Envoy{
-				Admin: cl.admin, Release: cl.release, Draining: cl.draining, Missing: cl.missingLocked(), Behind: cl.behindLocked(),
-				Kept: cl.subs[Listener].countKept(),
-			})
+			out = append(out, Envoy{Admin: cl.admin, Release: cl.release, Draining: cl.draining, Missing: cl.missingLocked(), Behind: cl.behindLocked()})
 		}
 	}
 	return out

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"strings"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 )
@@ -43,7 +44,7 @@ func (v *view) isKept() bool {
 	return !v.e.isRevised && haveSameInputs(v.sent, want) && parseListenerVersion(v.sent).release != parseListenerVersion(want).release
 }
 
-// countKept computes Envoy.Kept for a subscription to listeners, which may be nil.
+// countKept computes StreamStatus.Kept for a subscription to listeners, which may be nil.
 func (s *subscription) countKept() (n int) {
 	if s == nil {
 		return 0
@@ -56,14 +57,17 @@ func (s *subscription) countKept() (n int) {
 	return n
 }
 
+// leavingTimeout is longer than the pause between two requests of a drain that waits for a successor.
+const leavingTimeout = 10 * time.Second
+
 // SetLeaving records that the Envoy with this admin socket needs a successor now. A new Envoy then stops waiting for a
-// registrar of its release. The mark lasts until the Envoy reconnects.
+// registrar of its release. The mark lasts for leavingTimeout, because the drain may fail.
 func (c *Cache) SetLeaving(admin string) {
 	c.mu.Lock()
 	defer c.flushAndUnlock()
 	for cl := range c.clients.byService[ADS] {
-		if cl.admin == admin && !cl.isLeaving {
-			cl.isLeaving = true
+		if cl.admin == admin {
+			cl.leavesUntil = c.clients.clock.Now().Add(leavingTimeout)
 			c.store.recheckBehindLocked()
 		}
 	}
@@ -88,7 +92,7 @@ func (cl *client) awaitsReleaseLocked() bool {
 
 // servesLocked reports whether this Envoy can be left to serve the node alone.
 func (cl *client) servesLocked() bool {
-	if !cl.isLocalEnvoyLocked() || cl.draining || cl.isLeaving || cl.unresponsiveLocked() {
+	if !cl.isLocalEnvoyLocked() || cl.draining || cl.set.clock.Now().Before(cl.leavesUntil) || cl.unresponsiveLocked() {
 		return false
 	}
 	sub := cl.subs[Listener]

@@ -62,8 +62,8 @@ func TestListenersOfOtherRelease(t *testing.T) {
 			m.buildListener(m.Cache, "same release", "old", "80"), newTextResource(m, "v0.6.0", "old"))
 		from := m.checkResponses(envoy, 0, "cluster", "listener +ports +same release +v0.6.0 -deleted")
 		m.checkOutcome(m.beginAwait(newKey(cache.Listener, "kept")), "acknowledged")
-		if e := m.Envoys()[0]; e.Kept != 2 || e.Missing != "" {
-			m.Errorf("got %+v, want 2 kept listeners and nothing missing", e)
+		if kept, missing := m.Status().Streams[0].Kept, m.Envoys()[0].Missing; kept != 2 || missing != "" {
+			m.Errorf("got %d kept listeners and %q, want 2 and nothing missing", kept, missing)
 		}
 		m.setListener("kept", "new", "80")
 		m.checkResponses(envoy, from)
@@ -80,6 +80,19 @@ func TestListenerVersionIsStable(t *testing.T) {
 	if want := "08075e854c1ae61c.32381523e63197c9.3bfc269594ef6492"; err != nil || r.Version != want {
 		t.Errorf("got %s, %v, want %s", r.Version, err, want)
 	}
+}
+
+// A drain that has failed for lack of a successor leaves the Envoy in service.
+func TestFailedDrainIsForgotten(t *testing.T) {
+	t.Parallel()
+	bubbleOf(t, configureRelease("v1"), func(m *mesh) {
+		m.setListener("in", "1", "80")
+		m.resumeEnvoy("v1")
+		m.SetLeaving("v1")
+		time.Sleep(time.Hour)
+		fresh, _ := m.resumeEnvoy("v2")
+		m.checkResponses(fresh, 0, "cluster")
+	})
 }
 
 // A new Envoy of another release gets no listeners and delays nothing, until no other Envoy can serve the node.

@@ -54,10 +54,11 @@ type StreamStatus struct {
 	Envoy bool
 	// Admin is the path of its admin interface, empty if unknown.
 	Admin string
-	// Release and Kept are as in Envoy. Waiting is Envoy.Missing while an ADS stream waits for a registrar of its release.
+	// Release is as in Envoy. Waiting is Envoy.Missing while an ADS stream waits for a registrar of its release.
 	Release, Waiting string
-	Kept             int
-	Since            time.Time
+	// Kept counts the listeners that the Envoy keeps from another release, and that this registrar would build differently.
+	Kept  int
+	Since time.Time
 	// Types that the stream subscribes to, in order of their kind.
 	Types []TypeStatus
 }
