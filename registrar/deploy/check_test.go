@@ -67,11 +67,11 @@ func TestCheckImage(t *testing.T) {
 		{"the lab with federation", repo.Path("scripts/lab/deploy-federation"), nil},
 	} {
 		applyInNamespace(t, server, tt.dir, namespace)
-		if got, err := c.PullingWorkloads(t.Context()); err != nil || !slices.Equal(got, tt.want) {
-			t.Errorf("%s: got %q, %v, want %q", tt.name, got, err, tt.want)
+		if got, err := c.ReadOwnWorkloads(t.Context()); err != nil || !slices.Equal(got.Pulling, tt.want) {
+			t.Errorf("%s: got %q, %v, want %q", tt.name, got.Pulling, err, tt.want)
 		}
 	}
-	if _, err := connectPlugin(t, server, namespace, "--as=nobody").PullingWorkloads(t.Context()); err == nil || !strings.Contains(err.Error(), "forbidden") {
+	if _, err := connectPlugin(t, server, namespace, "--as=nobody").ReadOwnWorkloads(t.Context()); err == nil || !strings.Contains(err.Error(), "forbidden") {
 		t.Errorf("without permission: %v", err)
 	}
 }

@@ -8,12 +8,12 @@ import (
 )
 
 // checkSigner fails if no signer runs. A registrar notices that only when a pod already waits, or a renewal is overdue.
-func checkSigner(ctx context.Context, f ClusterFacts) *Result {
-	isDown, err := f.API.IsSignerDown(ctx)
+func checkSigner(_ context.Context, f ClusterFacts) *Result {
+	own, err := f.readOwnWorkloads()
 	if err != nil {
-		return reportWarnings(describeUnchecked(", because the mesh's Deployments cannot be listed", err))
+		return reportWarnings(describeUnchecked(", because the mesh's DaemonSets and Deployments cannot be listed", err))
 	}
-	if !isDown {
+	if !own.IsSignerDown {
 		return nil
 	}
 	return &Result{Problems: []Finding{{

@@ -29,16 +29,16 @@ func checkCapacity(ctx context.Context, f ClusterFacts) *Result {
 }
 
 // checkImage warns while a node could pull the default image name from a public registry.
-func checkImage(ctx context.Context, f ClusterFacts) *Result {
-	pulling, err := f.API.PullingWorkloads(ctx)
+func checkImage(_ context.Context, f ClusterFacts) *Result {
+	own, err := f.readOwnWorkloads()
 	if err != nil {
 		return reportWarnings(describeUnchecked(", because the mesh's DaemonSets and Deployments cannot be listed", err))
 	}
-	if len(pulling) == 0 {
+	if len(own.Pulling) == 0 {
 		return &Result{}
 	}
 	return reportWarnings(Finding{
-		Cause: fmt.Sprintf("a node that lacks the image %s pulls it from Docker Hub, where this project does not publish it, for %s", kubectl.DefaultImage, text.JoinNames(pulling)),
+		Cause: fmt.Sprintf("a node that lacks the image %s pulls it from Docker Hub, where this project does not publish it, for %s", kubectl.DefaultImage, text.JoinNames(own.Pulling)),
 		Fix:   "use your own registry, or set image.pullPolicy=Never (with Kustomize, add the component imported-image)",
 	})
 }
