@@ -8,6 +8,7 @@ import (
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/service/accesslog/v3"
 
 	"github.com/portolan-mesh/portolan/plugins/connection"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/handover"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher"
@@ -53,11 +54,13 @@ func listOldEnvoys(c *cache.Cache) (sockets []string) {
 
 // revokeInOldEnvoys ends the access that no report of an old Envoy shows, until ctx is canceled.
 func revokeInOldEnvoys(ctx context.Context, d *daemon) {
-	const nodeNetns, interval = "/proc/thread-self/ns/net", 10 * time.Second
+	const interval = 10 * time.Second
 	chains := publisher.Chains{Publisher: d.publisher}
 	ingress := revoke.IngressGuard{
-		List:    func() ([]connection.Open, error) { return connection.List(nodeNetns) },
-		Reset:   func(selected []connection.Open) (int, error) { return connection.ResetAll(nodeNetns, selected) },
+		List: func() ([]connection.Open, error) { return connection.List(handover.NodeNetns) },
+		Reset: func(selected []connection.Open) (int, error) {
+			return connection.ResetAll(handover.NodeNetns, selected)
+		},
 		FindUse: chains.FindCleartextUse, Log: d.componentLogger("revoke"),
 	}
 	for sleep.For(ctx, interval) {

@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
@@ -24,6 +25,9 @@ const (
 
 // Socket is the path of an Envoy's admin socket. Each request uses a new connection.
 type Socket string
+
+// Name returns the socket's file name without its extension. In a cluster, that is the name of the data plane pod.
+func (s Socket) Name() string { return strings.TrimSuffix(filepath.Base(string(s)), ".sock") }
 
 // Stats returns the counters and gauges whose names match the regular expression.
 func (s Socket) Stats(ctx context.Context, filter string) (map[string]int, error) {

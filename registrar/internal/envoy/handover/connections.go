@@ -13,8 +13,8 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
-// nodeNetns is the node's network namespace. Only locked threads leave it, and the main thread can be one of them.
-const nodeNetns = "/proc/thread-self/ns/net"
+// NodeNetns is the node's network namespace. Only locked threads leave it, and the main thread can be one of them.
+const NodeNetns = "/proc/thread-self/ns/net"
 
 // CutFunc is inbound.Cut.
 type CutFunc func(netns string, connections, dialed []connection.Open) (int, error)
@@ -61,7 +61,7 @@ func (m *Manager) ListConnections(ctx context.Context, admin string) ([]Connecti
 	for _, p := range m.cfg.Pods() {
 		err = errors.Join(err, add(&p, p.Netns))
 	}
-	err = errors.Join(err, add(nil, nodeNetns))
+	err = errors.Join(err, add(nil, NodeNetns))
 	return all, err
 }
 
@@ -94,7 +94,7 @@ func (c Connections) ListStreams() []connection.Open {
 // Reset resets some of the sockets that ListConnections has returned, and returns how many were still open.
 func (c Connections) Reset(selected []connection.Open) (int, error) {
 	if c.Pod == nil {
-		return connection.ResetAll(nodeNetns, selected)
+		return connection.ResetAll(NodeNetns, selected)
 	}
 	return c.cut(c.Pod.Netns, selected, c.Dialed)
 }

@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"maps"
 	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -253,7 +252,7 @@ func (e *Envoys) listLines(filter string, isScraped bool) (lines map[string][]st
 	}
 	lines, lost = map[string][]string{}, map[string][]*account{}
 	for socket, o := range e.old {
-		name := nameEnvoy(socket)
+		name := formatEnvoyLabel(socket)
 		for key, a := range o.ledger {
 			if !a.lost.IsZero() {
 				lost[key] = append(lost[key], a)
@@ -268,7 +267,7 @@ func (e *Envoys) listLines(filter string, isScraped bool) (lines map[string][]st
 	return lines, lost, nil
 }
 
-// nameEnvoy returns the value of an old Envoy's label. In Kubernetes, that is the name of its pod.
-func nameEnvoy(socket string) string {
-	return strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\n", `\n`).Replace(strings.TrimSuffix(filepath.Base(socket), ".sock"))
+// formatEnvoyLabel returns the value of an old Envoy's label.
+func formatEnvoyLabel(socket string) string {
+	return strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\n", `\n`).Replace(admin.Socket(socket).Name())
 }

@@ -7,13 +7,12 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 
 	"github.com/portolan-mesh/portolan/plugins/capture"
 	"github.com/portolan-mesh/portolan/plugins/connection"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/admin"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/handover"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/bypass"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
@@ -41,7 +40,7 @@ func (f Finder) DescribeOldEnvoys(ctx context.Context) (out []status.OldEnvoy) {
 	for _, e := range f.Envoys.ListOld() {
 		all, err := f.Envoys.ListConnections(ctx, e.Admin)
 		old := status.OldEnvoy{
-			Name: nameEnvoy(e), Admin: e.Admin, Release: e.Release, Since: e.Since, Problem: text.ErrorText(err),
+			Name: admin.Socket(e.Admin).Name(), Admin: e.Admin, Release: e.Release, Since: e.Since, Problem: text.ErrorText(err),
 			IsLastAllowed: e.IsLastAllowed, IsFromPrevious: e.IsFromPrevious,
 			Closing: status.Closing{Start: e.Closing.Start, End: e.Closing.End, Reason: string(e.Closing.Reason), IsDeadline: e.Closing.Reason == handover.HasDeadline},
 		}
@@ -114,11 +113,11 @@ func (f Finder) listGroups(ctx context.Context, s bypass.Selector, report *statu
 	for _, e := range f.Envoys.ListOld() {
 		all, err := f.Envoys.ListConnections(ctx, e.Admin)
 		if err != nil {
-			report.Problems = append(report.Problems, fmt.Sprintf("cannot list the connections of the old Envoy %s: %v", nameEnvoy(e), err))
+			report.Problems = append(report.Problems, fmt.Sprintf("cannot list the connections of the old Envoy %s: %v", admin.Socket(e.Admin).Name(), err))
 		}
 		for _, c := range all {
 			if s == (bypass.Selector{}) || c.Pod != nil && s.Selects(*c.Pod, f.FindWorkload(*c.Pod)) {
-				groups = append(groups, group{c, nameEnvoy(e)})
+				groups = append(groups, group{c, admin.Socket(e.Admin).Name()})
 			}
 			for _, o := range c.Accepted {
 				listed[o.Inode()] = true
@@ -170,9 +169,4 @@ func (f Finder) describeHolder(c handover.Connections) status.Holder {
 		h.Namespace, h.Pod, h.Workload = c.Pod.Namespace, c.Pod.Name, f.FindWorkload(*c.Pod)
 	}
 	return h
-}
-
-// nameEnvoy returns the name of the admin socket, which in a cluster is the name of the data plane pod.
-func nameEnvoy(e handover.OldEnvoy) string {
-	return strings.TrimSuffix(filepath.Base(e.Admin), ".sock")
 }
