@@ -24,7 +24,7 @@ import (
 // Envoys describes the node's old Envoys. *handover.Manager implements it.
 type Envoys interface {
 	ListOld() []handover.OldEnvoy
-	ListConnections(ctx context.Context, admin string) ([]handover.Connections, error)
+	ListConnections(ctx context.Context, socket string) ([]handover.Connections, error)
 }
 
 // Finder inspects this node. It is safe for concurrent use.
