@@ -313,7 +313,7 @@ func TestAwaitSubscribed(t *testing.T) {
 		m.setResources(cache.Secret, "s", "1")
 		c := m.openADS()
 		o := &outcome{}
-		m.AwaitSubscribed([]cache.Key{newKey(cache.Secret, "s")}, func(r cache.Result) { o.results = append(o.results, r) })
+		m.AwaitSubscribed([]cache.Key{newKey(cache.Secret, "s")}, o.add)
 		m.checkOutcome(o, "pending")
 		m.mustSettle(c.Subscribe(resource.SecretType, "other"))
 		m.checkOutcome(o, "pending")
@@ -329,7 +329,7 @@ func TestAwaitSubscribedUntilRemoval(t *testing.T) {
 		m.setResources(cache.Secret, "s", "1", "roots", "1")
 		m.mustSettle(m.openADS().Subscribe(resource.SecretType, "s"))
 		o := &outcome{}
-		m.AwaitSubscribed([]cache.Key{newKey(cache.Secret, "s"), newKey(cache.Secret, "roots")}, func(r cache.Result) { o.results = append(o.results, r) })
+		m.AwaitSubscribed([]cache.Key{newKey(cache.Secret, "s"), newKey(cache.Secret, "roots")}, o.add)
 		m.checkOutcome(o, "pending")
 		m.removeKeys(newKey(cache.Secret, "roots"))
 		m.checkOutcome(o, "acknowledged")
@@ -373,7 +373,7 @@ func TestAwaitCallback(t *testing.T) {
 		m.setResources(cache.Listener, "l", "1")
 		c := m.openADS()
 		canceled := &outcome{}
-		cancel := m.Await([]cache.Key{newKey(cache.Listener, "l")}, func(r cache.Result) { canceled.results = append(canceled.results, r) })
+		cancel := m.Await([]cache.Key{newKey(cache.Listener, "l")}, canceled.add)
 		cancel()
 		cancel()
 

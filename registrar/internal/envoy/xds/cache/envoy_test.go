@@ -70,7 +70,7 @@ func TestSetDraining(t *testing.T) {
 		listener := m.beginAwait(newKey(cache.Listener, "in"))
 		cluster := m.beginAwait(newKey(cache.WildcardCluster, "app"))
 		secret := &outcome{}
-		m.AwaitSubscribed([]cache.Key{newKey(cache.Secret, "svid")}, func(r cache.Result) { secret.results = append(secret.results, r) })
+		m.AwaitSubscribed([]cache.Key{newKey(cache.Secret, "svid")}, secret.add)
 		m.checkOutcome(listener, "pending")
 		m.checkOutcome(secret, "pending")
 		m.SetDraining("old")

@@ -3,6 +3,7 @@ package cache_test
 import (
 	"context"
 	"fmt"
+	"sync"
 	"testing"
 	"testing/synctest"
 
@@ -234,19 +235,31 @@ func (m *mesh) checkDemand(want ...string) {
 }
 
 // outcome collects the results of an await.
-type outcome struct{ results []cache.Result }
+type outcome struct {
+	// mu is needed for an await that a timer ends, because a sleep orders no accesses.
+	mu      sync.Mutex
+	results []cache.Result
+}
+
+func (o *outcome) add(r cache.Result) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.results = append(o.results, r)
+}
 
 // beginAwait starts an Await and returns its outcome.
 func (m *mesh) beginAwait(keys ...cache.Key) *outcome {
 	m.Helper()
 	o := &outcome{}
-	m.Await(keys, func(r cache.Result) { o.results = append(o.results, r) })
+	m.Await(keys, o.add)
 	synctest.Wait()
 	return o
 }
 
 // String returns "pending", or the result as a short text.
 func (o *outcome) String() string {
+	o.mu.Lock()
+	defer o.mu.Unlock()
 	if len(o.results) == 0 {
 		return "pending"
 	}

@@ -98,6 +98,11 @@ func TestWireLoopbackBuffers(t *testing.T) {
 	}
 }
 
+// noOldEnvoys is the usage.OldEnvoys of a node whose Envoy was never replaced.
+type noOldEnvoys struct{ usage.OldEnvoys }
+
+func (noOldEnvoys) List() []string { return nil }
+
 // unreadEnvoy is a usage.Envoy that reports no pressure and no requests.
 type unreadEnvoy struct{ usage.Envoy }
 
@@ -121,7 +126,7 @@ func TestWireTCPMemory(t *testing.T) {
 		t.Fatalf("the downloads hold only %d KiB", got>>10)
 	}
 	monitor := usage.New(usage.Config{
-		Log: slog.New(slog.DiscardHandler), Shares: model.SharesEnforce, Envoy: unreadEnvoy{},
+		Log: slog.New(slog.DiscardHandler), Shares: model.SharesEnforce, Envoy: unreadEnvoy{}, OldEnvoys: noOldEnvoys{},
 		ListPods:     func() []model.Pod { return []model.Pod{{Namespace: "shop", Name: "db-1", Netns: m.server.Path}} },
 		ListAccepted: new(connection.Cache).ListAccepted, Reset: connection.ResetAll, SetLimits: func(map[string]uint32) error { return nil },
 		ReadTCPMemory: func() (usage.TCPMemory, error) {
