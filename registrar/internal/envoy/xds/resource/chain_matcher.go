@@ -5,7 +5,9 @@ import (
 
 	xdscorev3 "github.com/cncf/xds/go/xds/core/v3"
 	xdsmatcherv3 "github.com/cncf/xds/go/xds/type/matcher/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	networkinputsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/matching/common_inputs/network/v3"
+	ipmatcherv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/matching/input_matchers/ip/v3"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
@@ -75,16 +77,16 @@ func httpMatcher() *xdsmatcherv3.Matcher { return onlyChain(chainHTTP, matchNonE
 // matchDialedRanges selects the chain if the application has dialed an address in one of the ranges. A filter_chain_match is
 // part of its chain, so Envoy would close the chain's connections when the ranges change.
 func matchDialedRanges(ranges []netip.Prefix, name string) *xdsmatcherv3.Matcher {
-	dialed := &xdsmatcherv3.IPMatcher_IPRangeMatcher{OnMatch: useChain(name)}
+	dialed := &ipmatcherv3.Ip{StatPrefix: "vip_ranges"} // Envoy marks the IPMatcher of xDS as unstable
 	for _, r := range sortPrefixes(ranges) {
-		dialed.Ranges = append(dialed.Ranges, &xdscorev3.CidrRange{AddressPrefix: r.Addr().String(), PrefixLen: wrapUint32(uint32(r.Bits()))})
+		dialed.CidrRanges = append(dialed.CidrRanges, &corev3.CidrRange{AddressPrefix: r.Addr().String(), PrefixLen: wrapUint32(uint32(r.Bits()))})
 	}
-	return &xdsmatcherv3.Matcher{MatcherType: &xdsmatcherv3.Matcher_MatcherTree_{MatcherTree: &xdsmatcherv3.Matcher_MatcherTree{
-		Input: matchExtension("address", &networkinputsv3.DestinationIPInput{}),
-		TreeType: &xdsmatcherv3.Matcher_MatcherTree_CustomMatch{
-			CustomMatch: matchExtension("ranges", &xdsmatcherv3.IPMatcher{RangeMatchers: []*xdsmatcherv3.IPMatcher_IPRangeMatcher{dialed}}),
+	return onlyChain(name, &xdsmatcherv3.Matcher_MatcherList_Predicate{MatchType: &xdsmatcherv3.Matcher_MatcherList_Predicate_SinglePredicate_{
+		SinglePredicate: &xdsmatcherv3.Matcher_MatcherList_Predicate_SinglePredicate{
+			Input:   matchExtension("address", &networkinputsv3.DestinationIPInput{}),
+			Matcher: &xdsmatcherv3.Matcher_MatcherList_Predicate_SinglePredicate_CustomMatch{CustomMatch: matchExtension("ranges", dialed)},
 		},
-	}}}
+	}})
 }
 
 // onlyChain selects the chain if the predicate is true. Envoy closes all other connections.

@@ -180,18 +180,21 @@ Listener/out-tcp|c1-eth0:
   stat_prefix: out_tcp
   filter_chains: [{$ref: parts/filter-chains/out_tcp/tcp}]
   filter_chain_matcher:
-    matcher_tree:
-      input:
-        name: address
-        typed_config: {'@type': type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.DestinationIPInput}
-      custom_match:
-        name: ranges
-        typed_config:
-          '@type': type.googleapis.com/xds.type.matcher.v3.IPMatcher
-          range_matchers:
-          - ranges: [{address_prefix: 198.18.0.0, prefix_len: 15}, {address_prefix: 'fd70:6f72:746f::', prefix_len: 64}]
-            on_match:
-              action: {name: tcp, typed_config: {'@type': type.googleapis.com/google.protobuf.StringValue, value: tcp}}
+    matcher_list:
+      matchers:
+      - predicate:
+          single_predicate:
+            input:
+              name: address
+              typed_config: {'@type': type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.DestinationIPInput}
+            custom_match:
+              name: ranges
+              typed_config:
+                '@type': type.googleapis.com/envoy.extensions.matching.input_matchers.ip.v3.Ip
+                cidr_ranges: [{address_prefix: 198.18.0.0, prefix_len: 15}, {address_prefix: 'fd70:6f72:746f::', prefix_len: 64}]
+                stat_prefix: vip_ranges
+        on_match:
+          action: {name: tcp, typed_config: {'@type': type.googleapis.com/google.protobuf.StringValue, value: tcp}}
   per_connection_buffer_limit_bytes: 131072
   listener_filters:
   - name: envoy.filters.listener.original_dst
