@@ -144,6 +144,7 @@ func TestWireAccessReports(t *testing.T) {
 		want := model.OpenCall{Netns: m.server.Path, Port: tt.port, CallerID: tt.id, Client: client, Local: tt.to, ByHostname: tt.to.Port() == resource.InboundPort}
 		if tt.port == 5432 {
 			hop := <-hops
+			want.IsRawTCP = true
 			want.AppLocal, want.App = netip.MustParseAddrPort(hop[0]), netip.MustParseAddrPort(hop[1])
 		} else {
 			want.Method, want.Path, want.OverridesMethod = strings.Fields(tt.text)[0], "/path", tt.text == postUpgrade || tt.text == overridden

@@ -16,7 +16,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resourcetest"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/wiretest"
 	"github.com/portolan-mesh/portolan/scripts/harness/repo"
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
@@ -178,7 +177,7 @@ func drainIdleConnections(t *testing.T, m *mesh, newClients ...func(*meshPod, te
 			t.Fatalf("got %d before the drain", got.status)
 		}
 	}
-	pod.spec.Ports = resourcetest.ParsePorts(t, "8080 9090")
+	pod.spec.OwnNames = append(pod.spec.OwnNames, "other."+domain)
 	m.setListeners(pod)
 	m.xds.Sync()
 }
