@@ -22,6 +22,23 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
+// beginDrain runs `registrar envoy drain` without a limit until interrupt is called, and returns once the Envoy accepts nothing new.
+func beginDrain(t *testing.T, n *node.Node, old *node.Process) (interrupt func()) {
+	t.Helper()
+	ctx, cancel := context.WithCancel(t.Context())
+	var draining sync.WaitGroup
+	t.Cleanup(draining.Wait)
+	draining.Go(func() { _, _ = n.DrainEnvoy(ctx, old) })
+	wait.Until(t, "the Envoy drains", func() bool {
+		err := n.CheckEnvoyReady(ctx, old)
+		return err != nil && strings.Contains(err.Error(), "is draining")
+	})
+	return func() {
+		cancel()
+		draining.Wait()
+	}
+}
+
 // Raw TCP connections, a WebSocket and a gRPC stream keep carrying data through a replaced Envoy until the drain limit
 // has passed, even while no registrar runs. They close when that Envoy is then stopped, and their clients notice
 // immediately.
@@ -46,10 +63,7 @@ func TestConnectionsEndAtTheDrainLimit(t *testing.T) {
 		t.Fatal(err)
 	}
 	// A registrar that knew of the limit would reset the connections before it.
-	unlimited, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	var draining sync.WaitGroup
-	draining.Go(func() { _, _ = n.DrainEnvoy(unlimited, old) })
+	interrupt := beginDrain(t, n, old)
 	wait.Within(t, readyTimeout, func() string {
 		text, err := n.StatusText(t.Context())
 		words := strings.Join(strings.Fields(text), " ")
@@ -63,8 +77,7 @@ func TestConnectionsEndAtTheDrainLimit(t *testing.T) {
 	if err := n.Registrar.Kill(); err != nil {
 		t.Fatal(err)
 	}
-	cancel()
-	draining.Wait()
+	interrupt()
 	// The limit is longer than the time for which Envoy itself drains a changed listener.
 	if out, err := n.DrainEnvoy(t.Context(), old, "--limit", "6s", "--successor-timeout", "1s"); err != nil || !strings.Contains(out, "the limit of 6s has passed") {
 		t.Fatalf("the drain has not ended at its limit: %q, %v", out, err)

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/nodetest"
@@ -81,8 +82,8 @@ func TestServicesOverRestarts(t *testing.T) {
 		r.want(t, pods[0], outsider)
 	}
 	must(t, n.StartRegistrar(t.Context()))
-	_, err = n.DrainEnvoy(t.Context(), old, "--limit", "4s")
-	must(t, err)
+	defer beginDrain(t, n, old)()
+	time.Sleep(4 * time.Second) // longer than the time for which Envoy itself drains a listener
 	wantAlive(t, all...)
 	// The draining Envoy has no pooled connection to this endpoint, so its relay must still accept a new one.
 	mixed.SetEndpoints(t, pods[1], outsider)
