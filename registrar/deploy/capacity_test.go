@@ -10,11 +10,12 @@ import (
 // renderDataplane returns the bootstrap and envoy containers of the unmodified manifests.
 func renderDataplane(t *testing.T) (bootstrap, envoy corev1.Container) {
 	t.Helper()
-	containers := renderWorkloads(t, ".")["portolan-dataplane"].InitContainers
-	if got := containerNames(containers); !slices.Equal(got, []string{"bootstrap", "envoy"}) {
-		t.Fatalf("the init containers are %q; overlays patch them by index", got)
+	pod := renderWorkloads(t, ".")["portolan-dataplane"]
+	containers := slices.Concat(pod.InitContainers, pod.Containers)
+	if got := containerNames(containers); !slices.Equal(got, []string{"bootstrap", "dns", "envoy"}) {
+		t.Fatalf("the containers are %q; overlays patch them by index", got)
 	}
-	return containers[0], containers[1]
+	return containers[0], containers[2]
 }
 
 // The bootstrap gets the memory limit that an overlay sets for Envoy.

@@ -161,8 +161,8 @@ func wantRuntimePaths(t *testing.T, ds appsv1.DaemonSet, settings map[string]str
 // SELinux lets its pod enter other pods' network namespaces.
 func wantDataplane(t *testing.T, pod corev1.PodSpec) {
 	t.Helper()
-	envoy := slices.IndexFunc(pod.InitContainers, func(c corev1.Container) bool { return c.Name == "envoy" })
-	if args := pod.InitContainers[envoy].Args; !slices.Contains(args, "--disable-hot-restart") {
+	envoy := slices.IndexFunc(pod.Containers, func(c corev1.Container) bool { return c.Name == "envoy" })
+	if args := pod.Containers[envoy].Args; !slices.Contains(args, "--disable-hot-restart") {
 		t.Errorf("Envoy's arguments are %q", args)
 	}
 	if pod.SecurityContext.SELinuxOptions == nil || pod.SecurityContext.SELinuxOptions.Type != "spc_t" {

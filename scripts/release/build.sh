@@ -45,7 +45,7 @@ build_image() {
   local label=org.opencontainers.image
   go run ./scripts/lab/pack -compress -o "$out/image.tar" -name "$repository:$VERSION" \
     -label "$label.version=$VERSION" -label "$label.revision=$commit" -label "$label.licenses=Apache-2.0" \
-    bin/dist/registrar_*/registrar bin/dist/portolan_*/portolan
+    bin/dist/registrar_*/registrar bin/dist/portolan_*/portolan bin/dist/hold_*/portolan-hold
 }
 
 build_manifests() {

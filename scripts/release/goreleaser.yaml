@@ -20,6 +20,7 @@ builds:
   ldflags: ["-s -w -X github.com/portolan-mesh/portolan/registrar/internal/app/version.Version={{ .Env.VERSION }} -X main.release={{ .Env.VERSION }}"]
   mod_timestamp: "{{ .CommitTimestamp }}"
 - {<<: *linux, id: portolan, main: ./plugins/portolan, binary: portolan, tags: [grpcnotrace]}
+- {<<: *linux, id: hold, main: ./registrar/portolan-hold, binary: portolan-hold}
 - {<<: *linux, id: kubectl-portolan, main: ./registrar/kubectl-portolan, binary: kubectl-portolan, goos: [linux, darwin, windows]}
 
 archives:

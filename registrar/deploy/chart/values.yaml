@@ -95,8 +95,8 @@ registrar:
 dataplane:
   # The number or percentage of nodes whose data plane an upgrade replaces concurrently.
   maxSurge: 1
-  # The deadline for the connections of a replaced data plane pod, which are reset gradually before it.
-  terminationGracePeriodSeconds: 900
+  # The deadline for the connections of a replaced data plane pod, which are reset gradually before it. The default is a year.
+  terminationGracePeriodSeconds: 31536000
   # The minimum time for which a replaced data plane pod keeps idle connections open, such as `2m`. If empty, `30s`.
   idleTime: ""
 

@@ -207,7 +207,7 @@ func formatDuration(d time.Duration) string {
 	for _, u := range []struct {
 		unit time.Duration
 		name string
-	}{{time.Second, "second"}, {time.Minute, "minute"}, {time.Hour, "hour"}} {
+	}{{time.Second, "second"}, {time.Minute, "minute"}, {time.Hour, "hour"}, {365 * 24 * time.Hour, "year"}} {
 		if d >= u.unit && d%u.unit == 0 {
 			unit, name = u.unit, u.name
 		}

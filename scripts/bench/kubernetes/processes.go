@@ -56,8 +56,7 @@ func (r *rig) memoryRequests(ctx context.Context) (map[string]int64, error) {
 	}
 	all := make(map[string]int64)
 	for i := range pods.Items {
-		// Envoy is a sidecar, which is listed among the init containers.
-		for _, container := range slices.Concat(pods.Items[i].Spec.InitContainers, pods.Items[i].Spec.Containers) {
+		for _, container := range pods.Items[i].Spec.Containers {
 			request := container.Resources.Requests[corev1.ResourceMemory]
 			all[container.Name] = request.Value()
 		}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -143,35 +142,24 @@ func isReady(pod *corev1.Pod) bool {
 	return false
 }
 
-// listContainers returns a running pod's containers, including its sidecars.
-func listContainers(pod *corev1.Pod) []corev1.ContainerStatus {
-	containers := slices.Clone(pod.Status.ContainerStatuses)
-	for i, status := range pod.Status.InitContainerStatuses {
-		if pod.Spec.InitContainers[i].RestartPolicy != nil {
-			containers = append(containers, status)
-		}
-	}
-	return containers
-}
-
-// findProcess returns the directory in /proc of one of listContainers.
+// findProcess returns the directory in /proc of one of a pod's containers.
 func (c cluster) findProcess(pod *corev1.Pod, container int) (string, error) {
 	node, err := strconv.Atoi(strings.TrimPrefix(pod.Spec.NodeName, "node"))
-	if err != nil || len(listContainers(pod)) <= container {
+	if err != nil || len(pod.Status.ContainerStatuses) <= container {
 		return "", errors.Join(fmt.Errorf("the pod %s has no container", pod.Name), err)
 	}
 	root, err := c.lab.File(node, "")
 	if err != nil {
 		return "", err
 	}
-	id := strings.TrimPrefix(listContainers(pod)[container].ContainerID, "containerd://")
+	id := strings.TrimPrefix(pod.Status.ContainerStatuses[container].ContainerID, "containerd://")
 	pid, err := os.ReadFile(filepath.Join(root, "run/containerd/io.containerd.runtime.v2.task/k8s.io", id, "init.pid"))
 	return filepath.Join(root, "proc", string(pid)), err
 }
 
 // signalContainers sends a signal to the first process of each of a running pod's containers.
 func (c cluster) signalContainers(pod *corev1.Pod, signal unix.Signal) error {
-	for i := range listContainers(pod) {
+	for i := range pod.Status.ContainerStatuses {
 		path, err := c.findProcess(pod, i)
 		if err != nil {
 			return err

@@ -83,7 +83,7 @@ func (d disruptor) killPod(ctx context.Context, daemonSet string, finishOutage f
 			if err != nil {
 				return err
 			}
-			if slices.ContainsFunc(listContainers(&pods[0]), func(c corev1.ContainerStatus) bool { return c.RestartCount != restarts || !c.Ready }) {
+			if slices.ContainsFunc(pods[0].Status.ContainerStatuses, func(c corev1.ContainerStatus) bool { return c.RestartCount != restarts || !c.Ready }) {
 				return fmt.Errorf("the containers of %s are not Ready after exactly %d restarts", pods[0].Name, restarts)
 			}
 			return d.cluster.signalContainers(&pods[0], unix.SIGKILL)

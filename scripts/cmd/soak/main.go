@@ -83,7 +83,7 @@ func installChart(ctx context.Context, l lab.Lab, programs string) error {
 		return err
 	}
 	for _, command := range [][]string{
-		{"load", "portolan/registrar:soak", filepath.Join(programs, "registrar"), "bin/portolan"},
+		{"load", "portolan/registrar:soak", filepath.Join(programs, "registrar"), "bin/portolan", "bin/portolan-hold"},
 		{
 			"wire", "bin/helm", "--kubeconfig", filepath.Join(l.Dir, "kubeconfig"), "install", "portolan", "registrar/deploy/chart",
 			"--namespace", lab.MeshNamespace, "--create-namespace", "--values", "scripts/cmd/soak/testdata/values.yaml", "--hide-notes",

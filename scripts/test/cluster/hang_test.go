@@ -36,7 +36,7 @@ func TestHungEnvoy(t *testing.T) {
 			return err.Error()
 		}
 		for i, pod := range pods {
-			envoy := pod.Status.InitContainerStatuses[1].RestartCount - before[i].Status.InitContainerStatuses[1].RestartCount
+			envoy := pod.Status.ContainerStatuses[1].RestartCount - before[i].Status.ContainerStatuses[1].RestartCount
 			dns := pod.Status.ContainerStatuses[0].RestartCount - before[i].Status.ContainerStatuses[0].RestartCount
 			if envoy != 1 || dns != 0 {
 				return fmt.Sprintf("on %s, Envoy has restarted %d times, and mesh DNS %d times", pod.Spec.NodeName, envoy, dns)

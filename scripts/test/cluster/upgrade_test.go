@@ -23,7 +23,7 @@ func TestUpgradeKeepsConnections(t *testing.T) {
 	const namespace, named, image = "upgraded", "upgraded-hostnames", "portolan/registrar:listeners"
 	a := startStreamApp(t, namespace)
 	variant := filepath.Join(a.lab.Root, "bin/listeners")
-	if err := a.lab.Run(t.Context(), a.lab.Script(), "load", image, variant+"/registrar", variant+"/portolan"); err != nil {
+	if err := a.lab.Run(t.Context(), a.lab.Script(), "load", image, variant+"/registrar", variant+"/portolan", filepath.Join(a.lab.Root, "bin/portolan-hold")); err != nil {
 		t.Fatal(err)
 	}
 	calls := a.startShortCalls(t, named)
@@ -35,10 +35,8 @@ func TestUpgradeKeepsConnections(t *testing.T) {
 	a.awaitPlugin(t, 0, []string{"version"}, `registrar \S+-other on node1 and node2`)
 	a.awaitPlugin(t, 0, []string{"status"}, `(?s)held by .*database`, `(?s)held by .*tools`)
 	finishSecond := a.holdAll(t)
-	a.restartKubelet(t, 2)
-	a.restartNodeProcess(t, 2, "containerd.toml")
-	a.inNode(t, "node2", "timeout", "60", "sh", "-c", "until ctr version; do sleep 0.2; done")
-	a.restartKubelet(t, 2) // it does not retry the hook that the runtime has killed
+	a.restartUnderOldPod(t, 2, "kubelet.yaml")
+	a.restartUnderOldPod(t, 2, "containerd.toml")
 
 	a.kubectl(t, "-n", meshNamespace, "rollout", "undo", "daemonset/portolan-registrar", dataplaneSet)
 	third := a.awaitMeshRollout(t, slices.Concat(first, second))
@@ -147,12 +145,12 @@ func (c *cluster) restartNodeProcess(t *testing.T, node int, config string) {
 	c.inNode(t, fmt.Sprint("node", node), append([]string{"sh", "-c", script, log, filepath.Base(dir)}, args...)...)
 }
 
-// restartKubelet returns when the new kubelet has run the preStop hook of the node's old data plane pod again.
-func (c *cluster) restartKubelet(t *testing.T, node int) {
+// restartUnderOldPod is like restartNodeProcess, and returns when the kubelet has run the drain of the node's old data plane pod again.
+func (c *cluster) restartUnderOldPod(t *testing.T, node int, config string) {
 	t.Helper()
 	const hook = "\x00envoy\x00drain\x00"
 	before := c.listProcesses(t, node, hook)
-	c.restartNodeProcess(t, node, "kubelet.yaml")
+	c.restartNodeProcess(t, node, config)
 	wait.Within(t, waitTimeout, func() string {
 		if now := c.listProcesses(t, node, hook); !slices.ContainsFunc(now, func(dir string) bool { return !slices.Contains(before, dir) }) {
 			return fmt.Sprintf("the hooks were %s, and are %s", before, now)

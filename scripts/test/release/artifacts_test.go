@@ -96,7 +96,8 @@ func TestProgramsStart(t *testing.T) {
 		run(t, dir, `skopeo --insecure-policy --override-arch `+arch+` copy "oci-archive:$RELEASE/image.tar" dir:image
 			tar -xf image/"$(ls -S image | sed -n 1p)" # the layer
 			cmp registrar usr/local/bin/registrar
-			cmp portolan usr/local/bin/portolan`)
+			cmp portolan usr/local/bin/portolan
+			`+emulator+` usr/local/bin/portolan-hold`)
 	}
 }
 

@@ -52,26 +52,11 @@ kind: DaemonSet
         volumeMounts:
         - {name: bootstrap, mountPath: /etc/envoy-portolan}
         - {name: run, mountPath: /run/portolan}
-      - name: envoy
-        restartPolicy: Always
-        image: {{ include "portolan.imageReference" $v.envoy.image }}
-        command: [/usr/local/bin/envoy]
-        args: {{ concat (list "-c" "/etc/envoy-portolan/envoy.yaml" "--disable-hot-restart" "--drain-time-s" (int $v.envoy.drainTimeSeconds | toString)
-          "--drain-strategy" "immediate" "--ignore-unknown-dynamic-fields" "--log-level" $v.envoy.logLevel) ($v.envoy.extraArgs | default list) | toJson }}
-        resources: {{ toJson $v.envoy.resources }}
-        securityContext:
-          runAsUser: 0
-          capabilities: {drop: [ALL], add: [SYS_ADMIN, NET_ADMIN, NET_BIND_SERVICE, DAC_OVERRIDE]}
-        volumeMounts:
-        - {name: bootstrap, mountPath: /etc/envoy-portolan, readOnly: true}
-        - {name: run, mountPath: /run/portolan, mountPropagation: HostToContainer}
-        - {name: netns, mountPath: {{ $netns }}, mountPropagation: HostToContainer}
-        - {name: var-run-netns, mountPath: /var/run/netns/, mountPropagation: HostToContainer}
       containers:
       - name: dns
         {{- include "portolan.image" . | nindent 8 }}
         command: [/usr/local/bin/registrar, dns]
-        args: {{ concat (list "--log-level=$(LOG_LEVEL)" "--follow-envoy") ($v.dns.extraArgs | default list) | toJson }}
+        args: {{ concat (list "--log-level=$(LOG_LEVEL)" "--follow-envoy" "--hold-file=/etc/envoy-portolan/hold") ($v.dns.extraArgs | default list) | toJson }}
         env:
         - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
         - {name: ENVOY_ADMIN_PATH, value: /run/portolan/envoy/$(POD_NAME).sock}
@@ -95,10 +80,28 @@ kind: DaemonSet
           runAsUser: 0
           capabilities: {drop: [ALL], add: [SYS_ADMIN, NET_ADMIN, NET_RAW, NET_BIND_SERVICE, DAC_OVERRIDE]}
         volumeMounts:
+        - {name: bootstrap, mountPath: /etc/envoy-portolan}
         - {name: run, mountPath: /run/portolan, mountPropagation: HostToContainer}
         - {name: netns, mountPath: {{ $netns }}, mountPropagation: HostToContainer}
         - {name: var-run-netns, mountPath: /var/run/netns/, mountPropagation: HostToContainer}
         - {name: state, mountPath: /var/lib/portolan}
+      - name: envoy
+        image: {{ include "portolan.imageReference" $v.envoy.image }}
+        command: [/usr/local/bin/envoy]
+        args: {{ concat (list "-c" "/etc/envoy-portolan/envoy.yaml" "--disable-hot-restart" "--drain-time-s" (int $v.envoy.drainTimeSeconds | toString)
+          "--drain-strategy" "immediate" "--ignore-unknown-dynamic-fields" "--log-level" $v.envoy.logLevel) ($v.envoy.extraArgs | default list) | toJson }}
+        lifecycle:
+          preStop:
+            exec: {command: [/etc/envoy-portolan/hold]}
+        resources: {{ toJson $v.envoy.resources }}
+        securityContext:
+          runAsUser: 0
+          capabilities: {drop: [ALL], add: [SYS_ADMIN, NET_ADMIN, NET_BIND_SERVICE, DAC_OVERRIDE]}
+        volumeMounts:
+        - {name: bootstrap, mountPath: /etc/envoy-portolan, readOnly: true}
+        - {name: run, mountPath: /run/portolan, mountPropagation: HostToContainer}
+        - {name: netns, mountPath: {{ $netns }}, mountPropagation: HostToContainer}
+        - {name: var-run-netns, mountPath: /var/run/netns/, mountPropagation: HostToContainer}
       volumes:
       - {name: bootstrap, emptyDir: {medium: Memory}}
       - {name: run, hostPath: {path: /run/portolan, type: DirectoryOrCreate}}

@@ -29,6 +29,3 @@ replacements:
     - spec.template.spec.volumes.[name=^netns$].hostPath.path
     - spec.template.spec.volumes.[name=^var-run-netns$].hostPath.path
     - spec.template.spec.containers.*.volumeMounts.[name=^netns$].mountPath
-  - select: {kind: DaemonSet, name: portolan-dataplane}
-    fieldPaths:
-    - spec.template.spec.initContainers.[name=envoy].volumeMounts.[name=^netns$].mountPath

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
 	"path/filepath"
 	"time"
 
@@ -16,6 +17,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/app/process"
 	"github.com/portolan-mesh/portolan/registrar/internal/dns"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/handover"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/hold"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/liveness"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/sleep"
@@ -36,6 +38,7 @@ type config struct {
 	HTTPAddress string
 	EnvoyAdmin  string
 	LogLevel    string
+	HoldFile    string
 	FollowEnvoy bool
 }
 
@@ -57,6 +60,7 @@ func NewCommand(s process.Streams) *cobra.Command {
 	f.StringVar(&c.HTTPAddress, "http-address", flags.DefaultDNSHTTP, "loopback address of /metrics and /healthz; empty: not served")
 	f.StringVar(&c.EnvoyAdmin, "envoy-admin-path", flags.FindEnvoyAdmin(), "admin socket of the Envoy to kill if it hangs; empty: none; the variable "+flags.EnvoyAdminEnv+" changes the default")
 	f.BoolVar(&c.FollowEnvoy, "follow-envoy", false, "hand DNS over to a waiting process as soon as that Envoy drains, and keep watching that Envoy")
+	f.StringVar(&c.HoldFile, "hold-file", "", "path to which to copy the program "+hold.Program+", which waits until this process exits; empty: none")
 	f.StringVar(&c.LogLevel, "log-level", "info", "minimum log level: debug, info, warn or error")
 	return cmd
 }
@@ -74,6 +78,13 @@ func runDNS(ctx context.Context, c config, s process.Streams) error {
 	if c.FollowEnvoy && c.EnvoyAdmin == "" {
 		return errors.New("--follow-envoy needs --envoy-admin-path")
 	}
+	if c.HoldFile != "" {
+		held, err := holdEnvoy(c.HoldFile)
+		if err != nil {
+			return err
+		}
+		defer func() { _ = held.Close() }()
+	}
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	// Mesh DNS does this because it is replaced together with its Envoy, and does not depend on the registrar.
@@ -88,6 +99,15 @@ func runDNS(ctx context.Context, c config, s process.Streams) error {
 	// A hung Envoy would ignore the kubelet's SIGTERM, and keep its sockets for the pod's whole grace period.
 	monitor.Probe(context.WithoutCancel(ctx))
 	return nil
+}
+
+// holdEnvoy makes the preStop hook of Envoy's container wait until the result is closed.
+func holdEnvoy(path string) (*os.File, error) {
+	self, err := os.Executable()
+	if err != nil {
+		return nil, fmt.Errorf("find the program %s: %w", hold.Program, err)
+	}
+	return hold.Acquire(filepath.Join(filepath.Dir(self), hold.Program), path)
 }
 
 // serve serves DNS until ctx is canceled, or until the Envoy that it follows drains.

@@ -12,7 +12,7 @@ import (
 func TestCheckEnvoyStart(t *testing.T) {
 	const script = `
 case "$*" in
-*"get --raw"*portolan-dataplane*) echo '{"items": [{"metadata": {"name": "plane-a"}, "status": {"initContainerStatuses": [{"name": %q, %s}]}}]}' ;;
+*"get --raw"*portolan-dataplane*) echo '{"items": [{"metadata": {"name": "plane-a"}, "status": {%q: [{"name": %q, %s}]}}]}' ;;
 *"get --raw"*) echo '{}' ;;
 *"logs "*" plane-a -c "*) log=%q; [ -n "$log" ] && printf 'an earlier line\n%%s\n' "$log" ;;
 *"get nodes"*) printf 'node1' ;;
@@ -36,7 +36,8 @@ esac`
 		{"envoy", exited, "", "the container envoy fails in plane-a: see kubectl -n portolan-system logs plane-a -c envoy"},
 		{"bootstrap", waiting, "registrar: noexec", "the container bootstrap fails in plane-a: registrar: noexec"},
 	} {
-		code, out, errText := withKubectl(t, fmt.Sprintf(script, tt.container, tt.state, tt.log), "check")
+		field := map[bool]string{true: "initContainerStatuses", false: "containerStatuses"}[tt.container == "bootstrap"]
+		code, out, errText := withKubectl(t, fmt.Sprintf(script, field, tt.container, tt.state, tt.log), "check")
 		if (code == report.ExitFailure) == (tt.want == "healthy: ") || !strings.Contains(strings.Join(strings.Fields(out+errText), " "), tt.want) {
 			t.Errorf("%+v: exit status %d:\n%s%s", tt, code, out, errText)
 		}

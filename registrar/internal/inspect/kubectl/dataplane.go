@@ -3,6 +3,7 @@ package kubectl
 import (
 	"context"
 	"net/url"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 )
@@ -13,13 +14,13 @@ func (c *Cluster) ListFailedDataPlanes(ctx context.Context) (map[string][]string
 	out := map[string][]string{}
 	query := url.Values{"labelSelector": {"app.kubernetes.io/name=portolan-dataplane"}}
 	err := visitObjects(ctx, c, "/api/v1/namespaces/"+url.PathEscape(c.Namespace)+"/pods", query, func(p *corev1.Pod) {
-		for _, s := range p.Status.InitContainerStatuses {
+		for _, s := range slices.Concat(p.Status.InitContainerStatuses, p.Status.ContainerStatuses) {
 			exit := s.State.Terminated
 			if s.State.Waiting != nil {
 				exit = s.LastTerminationState.Terminated
 			}
 			const killed = 128 // plus the number of the signal
-			if exit != nil && exit.ExitCode > 0 && exit.ExitCode < killed && p.DeletionTimestamp == nil {
+			if exit != nil && exit.ExitCode > 0 && exit.ExitCode < killed && s.Name != "dns" && p.DeletionTimestamp == nil {
 				out[s.Name] = append(out[s.Name], p.Name)
 			}
 		}

@@ -1,0 +1,60 @@
+// Package hold keeps the kubelet from stopping Envoy before mesh DNS of the same pod has exited.
+//
+// Envoy's image has no program that could wait for that. Mesh DNS therefore copies a small one into a shared volume, and locks the
+// copy for as long as it runs. Envoy's preStop hook runs the copy, which waits for the lock.
+//
+// Rejected: making Envoy a sidecar. If the container runtime restarts during a drain, the kubelet fails to stop the other
+// container, and then waits the whole grace period for the sidecar's turn without a retry.
+package hold
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"syscall"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/host/atomicfile"
+)
+
+// Program is the name of the hook's program, which is next to the registrar in the mesh's image.
+const Program = "portolan-hold"
+
+// Acquire copies the program at source to path, and makes AwaitRelease wait until the result is closed or this process exits.
+func Acquire(source, path string) (*os.File, error) {
+	// A running hook waits for the file that it was started from, so an existing copy stays.
+	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
+		if err := copyProgram(source, path); err != nil {
+			return nil, fmt.Errorf("copy the hook of Envoy's container: %w", err)
+		}
+	}
+	return lockFile(path, syscall.LOCK_SH)
+}
+
+// AwaitRelease returns when no process holds the file at path.
+func AwaitRelease(path string) error {
+	file, err := lockFile(path, syscall.LOCK_EX)
+	if err != nil {
+		return err
+	}
+	return file.Close()
+}
+
+func copyProgram(source, path string) error {
+	program, err := os.Open(source) //nolint:gosec // G304: it is next to this program
+	if err != nil {
+		return err
+	}
+	return errors.Join(atomicfile.Write(path, program, atomicfile.Options{Mode: 0o755, Volatile: true}), program.Close())
+}
+
+func lockFile(path string, how int) (*os.File, error) {
+	file, err := os.Open(path) //nolint:gosec // G304: the manifest names it
+	if err != nil {
+		return nil, err
+	}
+	if err := syscall.Flock(int(file.Fd()), how); err != nil {
+		return nil, errors.Join(fmt.Errorf("lock %s: %w", path, err), file.Close())
+	}
+	return file, nil
+}

@@ -1,0 +1,17 @@
+// Command portolan-hold is the preStop hook of Envoy's container. It waits until mesh DNS of the same pod has exited, so that
+// Envoy stops last. Package hold explains why.
+package main
+
+import (
+	"fmt"
+	"os"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/hold"
+)
+
+func main() {
+	if err := hold.AwaitRelease(os.Args[0]); err != nil {
+		fmt.Fprintln(os.Stderr, hold.Program+":", err)
+		os.Exit(1)
+	}
+}
