@@ -140,10 +140,18 @@ func (p Pod) listExportChains() (chains []exportChain) {
 	return slices.Compact(chains)
 }
 
-// listOpenExports returns the exports that accept new connections. An HTTP port does so only while it is healthy. The
-// ingress forwards connections, not requests, so only a new connection takes a peer's Envoy to another pod.
+// listOpenExports returns the exports whose connections may carry further requests. An HTTP port allows that only while it is
+// healthy. The ingress forwards connections, not requests, so only a new connection takes a peer's Envoy to another pod.
 func (p Pod) listOpenExports() []Export {
-	return slices.DeleteFunc(slices.Clone(p.Exports), func(e Export) bool { return !e.Healthy && !p.exportScope(e).isTCP })
+	return slices.DeleteFunc(slices.Clone(p.Exports), func(e Export) bool { return !p.isOpen(e) })
+}
+
+func (p Pod) isOpen(e Export) bool { return e.Healthy || p.exportScope(e).isTCP }
+
+// listAcceptingExports returns the exports that accept new connections. Those of Kubernetes Services always do, as in Kubernetes,
+// because another node's ingress may learn first that the pod is Ready.
+func (p Pod) listAcceptingExports() []Export {
+	return slices.DeleteFunc(slices.Clone(p.Exports), func(e Export) bool { return !e.IsKube() && !p.isOpen(e) })
 }
 
 // buildExportChains returns the filter chains for the pod's exports. Each accepts only clients with a certificate that
@@ -165,23 +173,18 @@ func buildExportChains(p Pod) []*listenerv3.FilterChain {
 	return out
 }
 
-// selectExportChains adds the chain of each open export to byName, under its SNI.
+// selectExportChains adds the chain of each accepting export to byName, under its SNI.
 func selectExportChains(byName map[string]*xdsmatcherv3.Matcher_OnMatch, p Pod) {
-	for _, e := range p.listOpenExports() {
+	for _, e := range p.listAcceptingExports() {
 		byName[p.exportServerName(e)] = useChain(exportChain{e.Peer, p.exportScope(e)}.formatName())
 	}
 }
 
-// addOnlyExports completes the inbound listener of a pod without a mesh hostname. An export that is not open selects a chain
-// without filters, which closes the connection. The matcher cannot be empty.
+// addOnlyExports completes the inbound listener of a pod without a mesh hostname.
 func addOnlyExports(l *listenerv3.Listener, p Pod) {
-	const closed = "closed"
 	byName := map[string]*xdsmatcherv3.Matcher_OnMatch{}
-	for _, e := range p.Exports {
-		byName[p.exportServerName(e)] = useChain(closed)
-	}
 	selectExportChains(byName, p)
-	l.FilterChains, l.FilterChainMatcher = append(buildExportChains(p), &listenerv3.FilterChain{Name: closed}), exactServerName(byName)
+	l.FilterChains, l.FilterChainMatcher = buildExportChains(p), exactServerName(byName)
 }
 
 // oneIdentity closes the connection unless the client certificate's only URI is a SPIFFE ID in the peer's trust

@@ -86,16 +86,9 @@ func (p Pod) formatExportChain(c exportChain) string {
 
 // formatExportNames returns the SNI values of exports that the listener knows, each with the chain that it selects.
 func (p Pod) formatExportNames() string {
-	var names []string
-	open := p.listOpenExports()
-	for _, e := range p.Exports {
-		if slices.Contains(open, e) {
-			names = append(names, p.exportServerName(e)+"="+exportChain{e.Peer, p.exportScope(e)}.formatName())
-		} else if len(p.Ports) == 0 { // see addOnlyExports
-			names = append(names, p.exportServerName(e))
-		}
-	}
-	return formatSet(names, strings.Clone)
+	return formatSet(p.listAcceptingExports(), func(e Export) string {
+		return p.exportServerName(e) + "=" + exportChain{e.Peer, p.exportScope(e)}.formatName()
+	})
 }
 
 // DescribeInputs returns the inputs of Ingress.

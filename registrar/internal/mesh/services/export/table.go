@@ -44,8 +44,7 @@ type Endpoint struct {
 	Pod model.PodRef
 	// Ready is set if the ingress sends new connections to the pod.
 	Ready bool
-	// Open is set unless the pod has been Ready and no longer is. A new pod accepts connections in advance, because the
-	// ingress of another node may learn before its own node that it is Ready.
+	// Open is set if the pod is Ready or in use. Otherwise it asks the peers' HTTP connections to reconnect.
 	Open      bool
 	SlowStart model.SlowStart
 }
@@ -173,9 +172,7 @@ func (s *Service) addPort(p services.PortView, clusterIP netip.Addr, former Serv
 	for _, ep := range endpoints {
 		address := ep.Target.Addr()
 		next := Endpoint{Port: p.Number, Target: ep.Target.Port(), Pod: ep.Pod, Ready: isUsed(ep), SlowStart: ep.SlowStart}
-		next.Open = next.Ready || isReady(ep) || !slices.ContainsFunc(former.Endpoints[address], func(o Endpoint) bool {
-			return o.Port == next.Port && o.Pod == next.Pod && (o.Ready || !o.Open)
-		})
+		next.Open = next.Ready || isReady(ep)
 		s.Endpoints[address] = append(s.Endpoints[address], next)
 	}
 	if s.Served.Ports = append(s.Served.Ports, port.Port{Number: p.Number, Protocol: p.Protocol}); slices.ContainsFunc(endpoints, isReady) {

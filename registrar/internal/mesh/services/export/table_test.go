@@ -56,18 +56,17 @@ func (f fixture) list(target uint16, ready bool) Service {
 	return changed[0]
 }
 
-// A new pod is offered with its identity and accepts connections before it is ready. It gets them only while it is ready, and
-// stops accepting them afterward.
+// A new pod is offered with its identity before it is ready. It gets and keeps connections only while it is ready.
 func TestPodLife(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, model.ServicePort{Number: 80})
-	for i, tt := range []struct{ ready, open bool }{{false, true}, {false, true}, {true, true}, {false, false}, {false, false}, {true, true}} {
-		s := f.list(8080, tt.ready)
+	for i, ready := range []bool{false, false, true, false, false, true} {
+		s := f.list(8080, ready)
 		ep, ok := s.FindEndpoint(pod, 80)
-		if !ok || ep.Open != tt.open || ep.Target != 8080 || len(s.Served.Identities) != 1 {
-			t.Errorf("step %d: got %+v with the identities %q, want Open to be %v", i, ep, s.Served.Identities, tt.open)
+		if !ok || ep.Open != ready || ep.Target != 8080 || len(s.Served.Identities) != 1 {
+			t.Errorf("step %d: got %+v with the identities %q, want Open to be %v", i, ep, s.Served.Identities, ready)
 		}
-		if (len(s.ListReady(80)) == 1) != tt.ready || (len(s.Served.Ready) == 1) != tt.ready {
+		if (len(s.ListReady(80)) == 1) != ready || (len(s.Served.Ready) == 1) != ready {
 			t.Errorf("step %d: the ingress has %v, and the ready ports are %v", i, s.ListReady(80), s.Served.Ready)
 		}
 	}

@@ -17,7 +17,6 @@ Listener/in|c1-eth0:
   - {$ref: parts/filter-chains/in/export|mesh-b|8080.svc|td.mesh-b|tcp}
   - {$ref: parts/filter-chains/in/export|mesh-b|8081.svc|td.mesh-b|http}
   - {$ref: parts/filter-chains/in/export|mesh-b|8081.svc|td.mesh-b|tcp}
-  - {$ref: parts/filter-chains/in/closed}
   filter_chain_matcher:
     matcher_tree:
       exact_match_map:
@@ -36,8 +35,10 @@ Listener/in|c1-eth0:
                 value: export|mesh-b|8080.svc|td.mesh-b|http
           81.payments.default.svc.mesh-b.aether.internal:
             action:
-              name: closed
-              typed_config: {'@type': type.googleapis.com/google.protobuf.StringValue, value: closed}
+              name: export|mesh-b|8081.svc|td.mesh-b|http
+              typed_config:
+                '@type': type.googleapis.com/google.protobuf.StringValue
+                value: export|mesh-b|8081.svc|td.mesh-b|http
           82.payments.default.svc.mesh-b.aether.internal:
             action:
               name: export|mesh-b|8080.svc|td.mesh-b|http

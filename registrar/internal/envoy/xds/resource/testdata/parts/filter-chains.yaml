@@ -2157,8 +2157,6 @@ in/export|mesh-b|8081.svc|td.mesh-b|tcp:
   transport_socket_connect_timeout: 10s
   name: export|mesh-b|8081.svc|td.mesh-b|tcp
 ---
-in/closed: {metadata: {filter_metadata: {portolan: {local: in|c1-eth0|default/payments|}}}, name: closed}
----
 relay:
   filters:
   - name: envoy.filters.network.set_filter_state
