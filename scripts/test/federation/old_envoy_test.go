@@ -56,10 +56,13 @@ func TestWithdrawalInOldEnvoy(t *testing.T) {
 	}
 	replaced := make(chan error, 1)
 	go func() { replaced <- p.Owner.ReplaceEnvoy(t.Context()) }()
-	wait.Until(t, "the owner's Envoy drains", func() bool {
-		out, _ := p.Owner.Registrar(t.Context(), "status", "--admin-socket=/run/portolan/admin.sock", "-o", "json")
-		return strings.Contains(out, `"draining": true`)
-	})
+	awaitDrain := func() {
+		wait.Until(t, "the owner's Envoy drains", func() bool {
+			out, _ := p.Owner.Registrar(t.Context(), "status", "--admin-socket=/run/portolan/admin.sock", "-o", "json")
+			return strings.Contains(out, `"draining": true`)
+		})
+	}
+	awaitDrain()
 	must(t, errors.Join(kept.exchange(), withdrawn.exchange(), cleartext.exchange()))
 
 	consumer.Callers = []string{"192.0.2.1"}
@@ -72,8 +75,8 @@ func TestWithdrawalInOldEnvoy(t *testing.T) {
 	}
 	pace := time.NewTicker(time.Second)
 	defer pace.Stop()
-	status := 0
-	for _, conn := range idle {
+	status, last := 0, idle[0]
+	for _, conn := range idle[1:] {
 		if status != http.StatusForbidden {
 			<-pace.C
 			status = requestStatus(t, conn)
@@ -83,6 +86,13 @@ func TestWithdrawalInOldEnvoy(t *testing.T) {
 	if status != http.StatusForbidden {
 		t.Errorf("a request on an idle connection to the withdrawn export got %d", status)
 	}
+	must(t, errors.Join(p.Owner.StopRegistrar(t.Context()), p.Owner.StartRegistrar(t.Context())))
+	awaitDrain()
+	<-pace.C
+	if status := requestStatus(t, last); status != http.StatusForbidden {
+		t.Errorf("after a restart of the registrar, such a request got %d", status)
+	}
+	_ = last.Close()
 	must(t, kept.exchange())
 	must(t, errors.Join(kept.Close(), withdrawn.Close(), cleartext.Close(), <-replaced))
 }

@@ -79,8 +79,11 @@ func (t *podTable) buildAccessFilters(b *batch.Batch, pod model.Pod, rp resource
 				continue
 			}
 			applied := rule
-			if t.exports.withdrawn[name].isClosed && resource.IsWithdrawn(rp, name) {
+			switch isWithdrawn := resource.IsWithdrawn(rp, name); {
+			case isWithdrawn && t.exports.withdrawn[name].isClosed:
 				applied = access.Rule{{Port: access.OtherPorts}}
+			case isWithdrawn && !t.cache.Has(cache.Key{Kind: cache.Extension, Name: name}):
+				continue // an earlier registrar may have closed it, and Envoy keeps that version
 			}
 			if f, ok := resource.AccessFilter(admitted, applied, name); ok {
 				b.Put(cache.Extension, name, f)

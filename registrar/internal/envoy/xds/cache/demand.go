@@ -128,6 +128,14 @@ func (c *Cache) Evict(keys ...Key) (evicted []Key) {
 	return evicted
 }
 
+// Has reports whether the cache holds a resource for the key.
+func (c *Cache) Has(key Key) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	e := c.store.entries[key.Kind][key.Name]
+	return e != nil && e.isHeld()
+}
+
 // Subscribed reports whether a stream subscribes to the key by name.
 func (c *Cache) Subscribed(key Key) bool {
 	c.mu.Lock()
