@@ -23,7 +23,7 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
-// The chart's policies match the creation of other teams' namespaced objects only from the patch releases that fix kubernetes/kubernetes#135352,
+// The chart's policies match other teams' namespaced objects only from the patch releases that fix kubernetes/kubernetes#135352,
 // and `check` knows the same releases. The policies for the mesh's own objects and for Namespaces always exist.
 func TestAdmissionScopeByVersion(t *testing.T) {
 	t.Parallel()
@@ -38,14 +38,14 @@ func TestAdmissionScopeByVersion(t *testing.T) {
 			}
 			policies = append(policies, name)
 			text := formatJSON(t, o)
-			if !strings.Contains(text, `"CREATE"`) {
-				continue // the bug affects only the first moments of a namespace, in which objects are created
+			if strings.Contains(text, `"app.kubernetes.io/part-of"`) {
+				continue // it selects the mesh's own objects
 			}
 			if strings.Contains(text, `"pods"`) || strings.Contains(text, `"services"`) || strings.Contains(text, `"deployments"`) {
 				matching = append(matching, name)
 			}
 		}
-		if len(policies) != 9 || len(matching) != map[bool]int{true: 3}[isFixed] {
+		if len(policies) != 9 || len(matching) != map[bool]int{true: 4}[isFixed] {
 			t.Errorf("%s: of the policies %q, %q match workloads or Services", version, policies, matching)
 		}
 		if check.FailsInNewNamespaces(version) == isFixed {

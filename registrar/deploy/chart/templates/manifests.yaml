@@ -3,7 +3,7 @@ The objects that the chart takes from the Kustomize manifests; make generate cop
 are here and not in a crds directory, because Helm never upgrades that directory.
 */}}
 {{- $v := .Values }}
-{{- $files := list "crd/endpoint.aether.io_serviceendpoints.yaml" "policy.yaml" "requestpolicy.yaml" "nodepolicy.yaml" "podpolicy.yaml" "accesspolicy.yaml"
+{{- $files := list "crd/endpoint.aether.io_serviceendpoints.yaml" "policy.yaml" "requestpolicy.yaml" "nodepolicy.yaml" "accesspolicy.yaml"
   "rbac/controller.yaml" "rbac/endpoints.yaml" "rbac/registrar.yaml" }}
 {{- if not $v.spire.enabled }}{{ $files = append $files "rbac/signer.yaml" }}{{ end }}
 {{- if eq $v.platform "gke" }}{{ $files = append $files "components/gke/quota.yaml" }}{{ end }}
@@ -24,11 +24,15 @@ Before these patch releases, any policy that matches a namespaced object can fai
 {{- $isFixed := semverCompare "~1.32.11 || ~1.33.7 || >=1.34.3" $version }}
 {{- $scope := $v.admissionScope | default (ternary "all" "namespaces" $isFixed) }}
 {{- $namespaces := dict "apiGroups" (list "") "apiVersions" (list "v1") "operations" (list "CREATE" "UPDATE") "resources" (list "namespaces") }}
-{{- range $file := list "keypolicy.yaml" "valuepolicy.yaml" }}
+{{- range $file := list "keypolicy.yaml" "valuepolicy.yaml" "podpolicy.yaml" }}
 {{- range $.Files.Get (print "generated/" $file) | required (print "the chart lacks generated/" $file) | splitList "\n---\n" }}
 {{- $object := fromYaml . }}
 {{- if and (eq $scope "namespaces") $object.spec.matchConstraints }}
+{{- if eq $file "podpolicy.yaml" }}
+{{- $_ := set $object.spec.matchConstraints "objectSelector" (dict "matchLabels" (dict "app.kubernetes.io/part-of" "portolan")) }}
+{{- else }}
 {{- $_ := set $object.spec.matchConstraints "resourceRules" (list $namespaces) }}
+{{- end }}
 {{- end }}
 ---
 {{ toYaml $object }}
