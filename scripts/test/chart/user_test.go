@@ -70,6 +70,8 @@ func runInLab() error {
 type user struct {
 	lab lab.Lab
 	dir string
+	// timeout limits each script.
+	timeout time.Duration
 }
 
 // prelude precedes every script. make needs the real home directory for Go's caches. The test's registry has no certificate.
@@ -84,7 +86,7 @@ func newUser(t *testing.T) user {
 	if err != nil {
 		t.Fatal(err)
 	}
-	u := user{l, t.TempDir()}
+	u := user{l, t.TempDir(), 6 * time.Minute} // above the timeouts of Helm
 	artifacts := `ln -s "$ROOT/bin/kubectl-portolan" bin/
 		ln -s "$ROOT/registrar" .`
 	if os.Getenv("RELEASE") != "" {
@@ -149,7 +151,7 @@ func (u user) newCommand(ctx context.Context, script string) *exec.Cmd {
 // run runs a script, and fails the test unless its output matches the patterns in order.
 func (u user) run(t *testing.T, script string, patterns ...string) string {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 6*time.Minute) // above the timeouts of Helm
+	ctx, cancel := context.WithTimeout(t.Context(), u.timeout)
 	defer cancel()
 	out, err := u.newCommand(ctx, script).CombinedOutput()
 	if err != nil {
