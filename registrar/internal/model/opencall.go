@@ -30,3 +30,7 @@ type OpenCall struct {
 	// At is when Envoy created the report.
 	At time.Time
 }
+
+// DrainTime is the default time for which Envoy keeps the connections of a changed filter chain. The registrar gives those of an
+// old Envoy as long.
+const DrainTime = 30 * time.Second

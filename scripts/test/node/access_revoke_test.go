@@ -2,7 +2,6 @@ package node
 
 import (
 	"bufio"
-	"context"
 	"net"
 	"os/exec"
 	"slices"
@@ -159,15 +158,9 @@ func (c *openCalls) watchIdle() (streams []*heldStream) {
 // startDrain starts to drain a replaced Envoy. The returned function stops that Envoy.
 func startDrain(t *testing.T, n *node.Node, old *node.Process) (stop func()) {
 	t.Helper()
-	ctx, cancel := context.WithCancel(t.Context())
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		_, _ = n.DrainEnvoy(ctx, old, "--limit", "10m") // stop interrupts it
-	}()
+	interrupt := beginDrain(t, n, old)
 	return func() {
-		cancel()
-		<-done
+		interrupt()
 		must(t, old.Kill())
 	}
 }

@@ -21,8 +21,9 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/sleep"
 )
 
-// drainInterval is how often the drain's progress is polled.
-const drainInterval = 500 * time.Millisecond
+// The drain's progress is polled every drainInterval at first. Each poll scans Envoy's statistics, and a drain can last for
+// weeks, so the interval grows to a hundredth of its age, up to maxDrainInterval.
+const drainInterval, maxDrainInterval = 500 * time.Millisecond, 5 * time.Second
 
 // drainer is the state of `registrar envoy drain`.
 type drainer struct {
@@ -59,7 +60,11 @@ func (c envoyConfig) drain(ctx context.Context) (cutoff string, err error) {
 		} else if time.Since(replaced) > c.SuccessorTimeout {
 			return "", fmt.Errorf("this Envoy is not drained, because no other Envoy can replace it: %w", err)
 		}
-		if !sleep.For(ctx, drainInterval) {
+		interval := drainInterval
+		if !d.begun.IsZero() {
+			interval = min(max(interval, time.Since(d.begun)/100), maxDrainInterval)
+		}
+		if !sleep.For(ctx, interval) {
 			return "", ctx.Err()
 		}
 	}

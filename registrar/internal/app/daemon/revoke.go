@@ -9,7 +9,6 @@ import (
 
 	"github.com/portolan-mesh/portolan/plugins/connection"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/handover"
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/inbound"
@@ -34,22 +33,12 @@ func (d *daemon) initRevoker() error {
 func (d *daemon) receiveAccessLogs(m *accesslogv3.StreamAccessLogsMessage) {
 	d.records.receive(m)
 	calls := resource.ParseOpenCalls(m)
-	if len(calls) > 0 && slices.Contains(listOldEnvoys(d.cache), resource.AdminSocket(m.GetIdentifier().GetNode())) {
+	if len(calls) > 0 && slices.Contains(d.cache.ListDraining(), resource.AdminSocket(m.GetIdentifier().GetNode())) {
 		for i := range calls {
 			calls[i].InOldEnvoy = true
 		}
 	}
 	d.revoker.Review(calls)
-}
-
-// listOldEnvoys returns the admin sockets of the Envoys that have been replaced.
-func listOldEnvoys(c *cache.Cache) (sockets []string) {
-	for _, e := range c.Envoys() {
-		if e.Draining {
-			sockets = append(sockets, e.Admin)
-		}
-	}
-	return sockets
 }
 
 // revokeInOldEnvoys ends the access that no report of an old Envoy shows, until ctx is canceled.
@@ -64,7 +53,7 @@ func revokeInOldEnvoys(ctx context.Context, d *daemon) {
 		FindUse: chains.FindCleartextUse, Log: d.componentLogger("revoke"),
 	}
 	for sleep.For(ctx, interval) {
-		hasOld := len(listOldEnvoys(d.cache)) > 0
+		hasOld := len(d.cache.ListDraining()) > 0
 		chains.CloseWithdrawn(hasOld)
 		if err := ingress.Review(hasOld && chains.HasCleartextIngress(), time.Now()); err != nil {
 			ingress.Log.Warn("cannot reset the connections of former callers without TLS", "error", err, "hint", "stop the node's old Envoy")

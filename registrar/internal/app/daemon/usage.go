@@ -78,7 +78,7 @@ func (e measuredEnvoy) CountWorkers(ctx context.Context) (int, error) {
 type measuredOldEnvoys struct{ cache *cache.Cache }
 
 // List implements usage.OldEnvoys.
-func (e measuredOldEnvoys) List() []string { return listOldEnvoys(e.cache) }
+func (e measuredOldEnvoys) List() []string { return e.cache.ListDraining() }
 
 // ReadHeap implements usage.OldEnvoys.
 func (e measuredOldEnvoys) ReadHeap(ctx context.Context, socket string) (model.Heap, error) {

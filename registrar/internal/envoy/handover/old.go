@@ -94,7 +94,16 @@ func (m *Manager) updateDrains() {
 // ListOld returns the connected old Envoys, the oldest first.
 func (m *Manager) ListOld() []OldEnvoy { return m.listOldAt(time.Now()) }
 
+func (m *Manager) hasDrains() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return len(m.drains) > 0
+}
+
 func (m *Manager) listOldAt(now time.Time) []OldEnvoy {
+	if !m.hasDrains() { // the usual case, in which closeOld should cost nothing
+		return nil
+	}
 	envoys := m.cfg.Envoys.Envoys()
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -13,18 +13,14 @@ import (
 // An old Envoy keeps the filter chain of a withdrawn export. It does not report a peer's idle connection there, on which the
 // peer could send another request for up to an hour.
 
-// withdrawalDelay is Envoy's default drain time. Until then a peer's pooled connections keep working, as when the pod has only left
-// an exported Service.
-const withdrawalDelay = 30 * time.Second
-
 // withdrawnFilter is the state of such a chain's filter.
 type withdrawnFilter struct {
 	since    time.Time
 	isClosed bool
 }
 
-// CloseWithdrawn makes the access filters of those chains refuse every request once withdrawalDelay has passed. Call it
-// every few seconds.
+// CloseWithdrawn makes the access filters of those chains refuse every request after model.DrainTime. Until then a peer's pooled
+// connections keep working, as when the pod has only left an exported Service. Call it every few seconds.
 func (c Chains) CloseWithdrawn(hasOldEnvoy bool) {
 	p := c.Publisher
 	p.mu.Lock()
@@ -45,7 +41,7 @@ func (c Chains) CloseWithdrawn(hasOldEnvoy bool) {
 		if !isKnown {
 			w.since = now
 		}
-		if !w.isClosed && now.Sub(w.since) >= withdrawalDelay {
+		if !w.isClosed && now.Sub(w.since) >= model.DrainTime {
 			if w.isClosed = true; !slices.Contains(due, lp.pod.Key) {
 				p.log.Info("an old Envoy now refuses the requests to a withdrawn export", "pod", lp.pod.Namespace+"/"+lp.pod.Name)
 				due = append(due, lp.pod.Key)

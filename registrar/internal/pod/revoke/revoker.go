@@ -27,8 +27,8 @@ const (
 	// minReportGap separates two rounds of reports on one connection. It is half of Envoy's interval.
 	minReportGap = 5 * time.Second
 	// drainDelay is how long an old Envoy keeps a call that has lost its filter chain. With the wait for the next report, that is
-	// no shorter than Envoy's default drain time.
-	drainDelay = 25 * time.Second
+	// no shorter than model.DrainTime.
+	drainDelay = model.DrainTime - minReportGap
 	// forgetDelay is how long late reports and failures are remembered.
 	forgetDelay = time.Minute
 )

@@ -1,6 +1,9 @@
 package cache
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // A draining Envoy lives as long as its last connection, which can be weeks. It needs every change except those of
 // listeners, but must never keep a pod from starting or an update from finishing.
@@ -23,6 +26,19 @@ func (c *Cache) SetDraining(admin string) {
 			}
 		}
 	}
+}
+
+// ListDraining returns the admin sockets of the Envoys that are draining, sorted. Unlike Envoys, it reads no resources.
+func (c *Cache) ListDraining() (sockets []string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for cl := range c.clients.byService[ADS] {
+		if cl.draining {
+			sockets = append(sockets, cl.admin)
+		}
+	}
+	slices.Sort(sockets)
+	return slices.Compact(sockets)
 }
 
 // inheritDrainingLocked marks an on-demand stream that has reconnected after SetDraining.
