@@ -84,7 +84,8 @@ spec:
           failureThreshold: 1000000 # it may wait for the registrar indefinitely
         lifecycle:
           preStop:
-            exec: {command: [/usr/local/bin/registrar, envoy, drain, --dns-socket=/run/portolan/dns/dns.sock, --limit=31536000s]}
+            exec: {command: [/usr/local/bin/registrar, envoy, drain, --dns-socket=/run/portolan/dns/dns.sock, --hold-file=/etc/envoy-portolan/hold,
+              --limit=31536000s]}
         # Until the old pod drains, the old mesh DNS responds to this probe.
         livenessProbe:
           httpGet: {host: 127.0.0.1, port: 15071, path: /healthz}

@@ -3,15 +3,9 @@
 package main
 
 import (
-	"fmt"
 	"os"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/hold"
 )
 
-func main() {
-	if err := hold.AwaitRelease(os.Args[0]); err != nil {
-		fmt.Fprintln(os.Stderr, hold.Program+":", err)
-		os.Exit(1)
-	}
-}
+func main() { hold.AwaitRelease(os.Args[0]) }

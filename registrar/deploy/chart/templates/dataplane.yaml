@@ -68,7 +68,7 @@ kind: DaemonSet
           failureThreshold: 1000000
         lifecycle:
           preStop:
-            exec: {command: [/usr/local/bin/registrar, envoy, drain, --dns-socket=/run/portolan/dns/dns.sock,
+            exec: {command: [/usr/local/bin/registrar, envoy, drain, --dns-socket=/run/portolan/dns/dns.sock, --hold-file=/etc/envoy-portolan/hold,
               --limit={{ int $v.dataplane.terminationGracePeriodSeconds }}s{{ with $v.dataplane.idleTime }}, --idle-time={{ . }}{{ end }}]}
         livenessProbe:
           httpGet: {host: 127.0.0.1, port: 15071, path: /healthz}

@@ -11,6 +11,7 @@ import (
 	cniv1 "github.com/portolan-mesh/portolan/api/cni/v1"
 	"github.com/portolan-mesh/portolan/registrar/internal/app/flags"
 	"github.com/portolan-mesh/portolan/registrar/internal/app/process"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/hold"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status/adminclient"
 )
@@ -41,6 +42,8 @@ type envoyConfig struct {
 	RollbackLimit time.Duration
 	// DNSSocket is the socket of the node's mesh DNS, or empty.
 	DNSSocket string
+	// HoldFile is the --hold-file of the same pod's mesh DNS, or empty.
+	HoldFile string
 }
 
 // NewEnvoyCommand returns `registrar envoy`, with the subcommands ready and drain.
@@ -79,6 +82,14 @@ func NewEnvoyCommand(s process.Streams) *cobra.Command {
 			if c.Limit < 0 {
 				return fmt.Errorf("--limit %s: must be 0 or a positive duration", c.Limit)
 			}
+			if c.HoldFile != "" {
+				// A failure must not end the drain, which would close the connections immediately.
+				if held, err := hold.AcquireForDrain(c.HoldFile); err != nil {
+					fmt.Fprintf(s.Err, "Envoy may stop before the drain ends: %v\n", err)
+				} else {
+					defer func() { _ = held.Close() }()
+				}
+			}
 			defer shareSockets(cmd.Context(), c.Admin, s.Err)()
 			cutoff, err := c.drain(cmd.Context())
 			if cutoff != "" {
@@ -92,6 +103,7 @@ func NewEnvoyCommand(s process.Streams) *cobra.Command {
 	drain.Flags().DurationVar(&c.Limit, "limit", 0, "maximum time to wait for requests and raw TCP connections, which are reset gradually before it; 0 waits until they have finished")
 	drain.Flags().DurationVar(&c.RollbackLimit, "rollback-limit", defaultRollbackLimit, "maximum time to wait under a registrar of v0.6.0, which does not control a draining Envoy")
 	drain.Flags().StringVar(&c.DNSSocket, "dns-socket", "", "socket of 'registrar dns': if set, the command fails when neither mesh DNS nor another Envoy in the directory of --admin-path has served for --successor-timeout")
+	drain.Flags().StringVar(&c.HoldFile, "hold-file", "", "the --hold-file of 'registrar dns': if set, that program keeps waiting while this command runs")
 	drain.Flags().StringVar(&c.NetnsDir, "netns-dir", cniv1.DefaultNetnsDir, "the --netns-dir of 'registrar run': the command uses it to detect that the mesh was uninstalled, and then stops waiting")
 	cmd.AddCommand(ready, drain)
 	return cmd

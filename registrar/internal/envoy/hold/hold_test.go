@@ -1,24 +1,30 @@
 package hold
 
 import (
-	"errors"
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
+	"testing/synctest"
+	"time"
 )
 
-// The hook waits for a restarted process too, and for none that has exited.
-func TestHold(t *testing.T) {
-	t.Parallel()
+func writeSource(t *testing.T) (source, path string) {
+	t.Helper()
 	dir := t.TempDir()
-	source, path := filepath.Join(dir, "source"), filepath.Join(dir, "copy")
-	if _, err := Acquire(source, path); err == nil || !strings.Contains(err.Error(), source) {
-		t.Errorf("without the program: got %v", err)
-	}
+	source = filepath.Join(dir, "source")
 	if err := os.WriteFile(source, []byte("program"), 0o600); err != nil {
 		t.Fatal(err)
+	}
+	return source, filepath.Join(dir, "copy")
+}
+
+// A restarted process holds the same file, for which a hook may already wait.
+func TestAcquire(t *testing.T) {
+	t.Parallel()
+	source, path := writeSource(t)
+	if _, err := Acquire(source+"-missing", path); err == nil || !strings.Contains(err.Error(), source+"-missing") {
+		t.Errorf("without the program: got %v", err)
 	}
 	var first os.FileInfo
 	for range 2 {
@@ -30,16 +36,36 @@ func TestHold(t *testing.T) {
 		if first == nil {
 			first = info
 		}
-		if err != nil || info.Mode() != 0o755 || info.Size() != int64(len("program")) || !os.SameFile(first, info) {
+		if err != nil || info.Mode() != 0o755 || info.Size() != int64(len("program")) || !os.SameFile(first, info) || !isHeld(path) {
 			t.Errorf("got the copy %+v, %v", info, err)
 		}
-		if _, err := lockFile(path, syscall.LOCK_EX|syscall.LOCK_NB); !errors.Is(err, syscall.EWOULDBLOCK) {
-			t.Errorf("while the file is held: got %v", err)
+		if err := held.Close(); err != nil || isHeld(path) {
+			t.Errorf("after a close with %v, the file is still held", err)
 		}
-		released := make(chan error)
-		go func() { released <- AwaitRelease(path) }()
-		if err := errors.Join(held.Close(), <-released); err != nil {
-			t.Fatal(err)
-		}
+	}
+}
+
+func TestAwaitRelease(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct{ dnsExits, drainEnds, want time.Duration }{
+		"a long drain":        {21 * time.Minute, 20 * time.Minute, 21 * time.Minute},
+		"mesh DNS crashes":    {time.Minute, time.Hour, time.Minute},
+		"only Envoy must end": {time.Hour, 0, drainTimeout},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			source, path := writeSource(t)
+			dns, errDNS := Acquire(source, path)
+			drain, errDrain := AcquireForDrain(path)
+			if errDNS != nil || errDrain != nil {
+				t.Fatal(errDNS, errDrain)
+			}
+			time.AfterFunc(tt.dnsExits, func() { _ = dns.Close() })
+			time.AfterFunc(tt.drainEnds, func() { _ = drain.Close() })
+			start := time.Now()
+			if AwaitRelease(path); time.Since(start).Round(time.Second) != tt.want {
+				t.Errorf("%s: the hook ends after %s of the test's clock, want %s", name, time.Since(start), tt.want)
+			}
+			time.Sleep(time.Hour)
+		})
 	}
 }
