@@ -34,6 +34,7 @@ esac`
 		{"envoy", exited, load + "cannot open shared object file: No such file or directory", "for the same CPU architecture"},
 		{"envoy", exited, "Invalid path: /envoy.yaml", "Envoy in plane-a does not start: Invalid path: /envoy.yaml"},
 		{"envoy", exited, "", "the container envoy fails in plane-a: see kubectl -n portolan-system logs plane-a -c envoy"},
+		{"dns", waiting, "unknown flag: --hold-file", "the container dns fails in plane-a: unknown flag: --hold-file"},
 		{"bootstrap", waiting, "registrar: noexec", "the container bootstrap fails in plane-a: registrar: noexec"},
 	} {
 		field := map[bool]string{true: "initContainerStatuses", false: "containerStatuses"}[tt.container == "bootstrap"]

@@ -16,7 +16,7 @@ func checkEnvoyStart(ctx context.Context, f ClusterFacts) *Result {
 		return reportWarnings(describeUnchecked(", because the mesh's pods cannot be listed", err))
 	}
 	var problems []Finding
-	for _, container := range []string{"bootstrap", "envoy"} {
+	for _, container := range []string{"bootstrap", "envoy", "dns"} {
 		pods := failed[container]
 		if len(pods) == 0 {
 			continue

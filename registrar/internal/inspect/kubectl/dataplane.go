@@ -8,7 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// ListFailedDataPlanes returns the names of the data plane pods whose container bootstrap or envoy has exited with an error
+// ListFailedDataPlanes returns the names of the data plane pods in which a container has exited with an error
 // and is not running again, by container. It omits a container that was killed, and the pods that terminate.
 func (c *Cluster) ListFailedDataPlanes(ctx context.Context) (map[string][]string, error) {
 	out := map[string][]string{}
@@ -20,7 +20,7 @@ func (c *Cluster) ListFailedDataPlanes(ctx context.Context) (map[string][]string
 				exit = s.LastTerminationState.Terminated
 			}
 			const killed = 128 // plus the number of the signal
-			if exit != nil && exit.ExitCode > 0 && exit.ExitCode < killed && s.Name != "dns" && p.DeletionTimestamp == nil {
+			if exit != nil && exit.ExitCode > 0 && exit.ExitCode < killed && p.DeletionTimestamp == nil {
 				out[s.Name] = append(out[s.Name], p.Name)
 			}
 		}
