@@ -35,8 +35,9 @@ func TestPatchesOfPages(t *testing.T) {
 				t.Errorf("%s: this patch changes nothing:\n%s", name, patches)
 			}
 			for workload, pod := range stock {
-				if want, got := containerNames(pod.InitContainers), containerNames(patched[workload].InitContainers); !slices.Equal(want, got) {
-					t.Errorf("%s: the init containers of %s are %q instead of %q after\n%s", name, workload, got, want, patches)
+				if want, got := containerNames(slices.Concat(pod.InitContainers, pod.Containers)),
+					containerNames(slices.Concat(patched[workload].InitContainers, patched[workload].Containers)); !slices.Equal(want, got) {
+					t.Errorf("%s: the containers of %s are %q instead of %q after\n%s", name, workload, got, want, patches)
 				}
 				for key, value := range pod.NodeSelector {
 					if patched[workload].NodeSelector[key] != value {

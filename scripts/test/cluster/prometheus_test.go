@@ -87,6 +87,7 @@ func TestPrometheus(t *testing.T) {
 		for _, daemons := range []string{"portolan-registrar", "portolan-dataplane"} {
 			c.kubectl(t, "-n", meshNamespace, "rollout", "status", "--timeout=5m", "daemonset/"+daemons)
 		}
+		c.awaitPods(t, meshNamespace, dataplanes, nodes) // the rollout does not wait for the old ones
 	}
 	total := 0
 	for _, n := range want {

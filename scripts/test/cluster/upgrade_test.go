@@ -74,6 +74,27 @@ func TestRemovalEndsOldPods(t *testing.T) {
 	}
 }
 
+// An old pod does not outlive a reboot of its node.
+func TestOldPodEndsWithNode(t *testing.T) {
+	a := startStreamApp(t, "rebooted-old-pod")
+	old := a.awaitPods(t, meshNamespace, dataplanes, nodes)
+	socket := a.openWebSocket(t)
+	a.kubectl(t, "-n", meshNamespace, "rollout", "restart", dataplaneSet)
+	a.awaitMeshRollout(t, old)
+	if err := socket.exchange(); err != nil {
+		t.Fatal(err)
+	}
+	r := reboot{cluster: a.cluster}
+	r.setPower(t, "off")
+	r.setPower(t, "on")
+	_ = socket.finish() // its server has gone
+	wait.Until(t, "the rebooted node's registrar is ready", func() bool {
+		s, err := a.registrarStatus(t.Context(), rebooted)
+		return err == nil && s.Ready
+	})
+	a.awaitMeshOnNewNodes(t)
+}
+
 // startShortCalls makes pods on node1 call a Service and a mesh hostname, with a lookup and a connection for each request.
 func (a *streamApp) startShortCalls(t *testing.T, namespace string) load.Group {
 	t.Helper()

@@ -164,6 +164,9 @@ func TestTwoClusters(t *testing.T) {
 		before := b.listImports(t)
 		finish := [2]func(){a.startLoad(t, b), b.startLoad(t, a)}
 		b.runRollout(t, "restart", "daemonset/portolan-registrar", "daemonset/portolan-dataplane", "deployment/portolan-federation")
+		wait.Until(t, "the old data plane pods have exited", func() bool {
+			return b.kubectl(t, "", "-n", lab.MeshNamespace, "get", "pods", "-o", "jsonpath={..deletionTimestamp}") == ""
+		})
 		finish[0]()
 		finish[1]()
 		if after := b.listImports(t); after != before {
