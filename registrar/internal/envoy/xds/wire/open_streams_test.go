@@ -70,14 +70,13 @@ func TestWireExportChangesKeepStreams(t *testing.T) {
 				m.xds.Set(resourcetest.BuildAccessFilters(m, m.server.spec, "*=anyone")...)
 				m.awaitDrained()
 				streams.checkOpen(t, step)
-				want := closed
-				if m.server.spec.Exports[0].Healthy {
-					want = "8080"
-				}
-				m.envoy.Eventually("a new connection gets "+want, func() bool { return describeCall(m.newServiceClient(80), guardedName) == want })
-				if want != closed {
-					streams[step] = m.openTick(m.newServiceClient(80), guardedName)
-				}
+				client := m.newServiceClient(80)
+				m.envoy.Eventually("only an unready pod needs a connection for each request", func() bool {
+					const accepted = "http.in_http.downstream_cx_total"
+					first, before := describeCall(client, guardedName), m.envoy.Stat(accepted)
+					return first == "8080" && describeCall(client, guardedName) == "8080" && (m.envoy.Stat(accepted) == before) == m.server.spec.Exports[0].Healthy
+				})
+				streams[step] = m.openTick(m.newServiceClient(80), guardedName)
 			}
 		})
 	}
