@@ -65,7 +65,7 @@ func isHeld(path string) bool {
 }
 
 func copyProgram(source, path string) error {
-	program, err := os.Open(source) //nolint:gosec // G304: it is next to this program
+	program, err := os.Open(source)
 	if err != nil {
 		return err
 	}
@@ -73,7 +73,7 @@ func copyProgram(source, path string) error {
 }
 
 func lockFile(path string, flags, how int) (*os.File, error) {
-	file, err := os.OpenFile(path, os.O_RDONLY|flags, 0o600) //nolint:gosec // G304: the manifest names it
+	file, err := os.OpenFile(path, os.O_RDONLY|flags, 0o600)
 	if err != nil {
 		return nil, err
 	}
