@@ -9,6 +9,14 @@ type histogram []duration
 // duration is the number or rate of requests that took at most this number of seconds.
 type duration struct{ seconds, requests float64 }
 
+func convertBuckets(buckets []Bucket) histogram {
+	out := make(histogram, len(buckets))
+	for i, b := range buckets {
+		out[i] = duration{b.Seconds, float64(b.Count)}
+	}
+	return out
+}
+
 // subtractHistogram returns a cumulative histogram's increase, or nil if it has none.
 func subtractHistogram(now, before []Bucket) histogram {
 	last := len(now) - 1

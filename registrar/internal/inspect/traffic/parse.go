@@ -66,7 +66,7 @@ func buildCounters(families map[string]*dto.MetricFamily, include func(labels) b
 	each("portolan_open_connections", func(c *Call, _ labels, m *dto.Metric) { c.Open += int(m.GetGauge().GetValue()) })
 	each("portolan_connection_sent_bytes_total", func(c *Call, _ labels, m *dto.Metric) { c.SentBytes += readCounter(m) })
 	each("portolan_delayed_connections_total", func(c *Call, _ labels, m *dto.Metric) { c.Delayed += readCounter(m) })
-	each("portolan_request_duration_seconds", func(c *Call, _ labels, m *dto.Metric) { c.Durations = append(c.Durations, readBuckets(m)...) })
+	each("portolan_request_duration_seconds", func(c *Call, _ labels, m *dto.Metric) { c.addDurations(m) })
 	refusals := slices.Concat(listLimitRefusals(families, include), addStoppedInTCP(calls, families, include))
 	return Counters{
 		Calls: sortCalls(calls), Refusals: append(listRefusals(families), refusals...), Forwarded: listForwarded(families), Routes: parseRoutes(families),
@@ -100,6 +100,15 @@ func sortCalls(calls callSet) []Call {
 	}
 	slices.SortFunc(out, func(a, b Call) int { return a.Compare(b.Flow) })
 	return out
+}
+
+// addDurations adds a series of latencies. Each old Envoy has another one for the same flow.
+func (c *Call) addDurations(m *dto.Metric) {
+	sum := addHistograms(convertBuckets(c.Durations), convertBuckets(readBuckets(m)))
+	c.Durations = nil
+	for _, d := range sum {
+		c.Durations = append(c.Durations, Bucket{Seconds: d.seconds, Count: uint64(d.requests)})
+	}
 }
 
 func readBuckets(m *dto.Metric) (out []Bucket) {

@@ -118,3 +118,30 @@ portolan_failed_requests_total{reporter="source",destination_service="b",failure
 		}
 	})
 }
+
+// The latencies of an old Envoy add to those of the current one, at the bounds that both have.
+func TestParseDurationsOfOldEnvoy(t *testing.T) {
+	t.Parallel()
+	const call = `reporter="source",source_namespace="a",source_service="b",destination_namespace="a",destination_service="c",port="80",protocol="http"`
+	var page strings.Builder
+	for _, metric := range []string{"request_duration", "request_duration_by_pod", "route_request_duration"} {
+		page.WriteString(strings.NewReplacer("NAME", "portolan_"+metric+"_seconds", "CALL", call).Replace(`# TYPE NAME histogram
+NAME_bucket{CALL,le="0.1"} 10
+NAME_bucket{CALL,le="0.5"} 20
+NAME_bucket{CALL,le="1"} 30
+NAME_bucket{CALL,le="+Inf"} 40
+NAME_bucket{CALL,old_envoy="old",le="0.1"} 1
+NAME_bucket{CALL,old_envoy="old",le="1"} 2
+NAME_bucket{CALL,old_envoy="old",le="+Inf"} 3
+`))
+	}
+	got, err := Parse(strings.NewReader(page.String()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, calls := range map[string][]Call{"ports": got.Calls, "pods": got.ByPod, "routes": got.Routes.Calls} {
+		if d := cmp.Diff([]Bucket{{0.1, 11}, {1, 32}, {1, 43}}, calls[0].Durations); d != "" {
+			t.Errorf("%s (-want +got):\n%s", name, d)
+		}
+	}
+}

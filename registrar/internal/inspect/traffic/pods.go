@@ -15,7 +15,7 @@ func parsePods(families map[string]*dto.MetricFamily) []Call {
 		calls.ensure(l.toFlow()).addRequests(l, readCounter(m))
 	}
 	for _, m := range families["portolan_request_duration_by_pod_seconds"].GetMetric() {
-		calls.ensure(labelsOf(m).toFlow()).Durations = readBuckets(m)
+		calls.ensure(labelsOf(m).toFlow()).addDurations(m)
 	}
 	if len(calls) == 0 {
 		return nil

@@ -53,7 +53,7 @@ func parseRoutes(families map[string]*dto.MetricFamily) *RouteCounters {
 		}
 	}
 	for _, m := range families["portolan_route_request_duration_seconds"].GetMetric() {
-		ensureCall(calls, labelsOf(m)).Durations = readBuckets(m)
+		ensureCall(calls, labelsOf(m)).addDurations(m)
 	}
 	for _, m := range families["portolan_route_limit_reached"].GetMetric() {
 		out.Full = m.GetGauge().GetValue() > 0
