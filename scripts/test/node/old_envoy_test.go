@@ -212,7 +212,7 @@ func TestOldEnvoysCloseGradually(t *testing.T) {
 	_, err := c.node.SurgeEnvoy(t.Context())
 	must(t, err)
 	awaitDrain(t, socket, time.Time{})
-	awaitRegistrarOutput(t, c.node, "status", 0, "its connections are reset from .* because the node has more than two old Envoys")
+	awaitRegistrarOutput(t, c.node, "status", 0, "its connections will be reset from .* because the node has more than two old Envoys")
 	oldest.wantGradualResets(t)
 	must(t, <-exited)
 	second.wantOpen(t)

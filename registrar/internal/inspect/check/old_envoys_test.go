@@ -26,7 +26,7 @@ func TestOldEnvoys(t *testing.T) {
 		{func(e *status.OldEnvoy) { e.IsFromPrevious = true }, []string{note, "old Envoys note: an upgrade to the next release would reset the connections of dataplane-a on node1"}},
 		{func(e *status.OldEnvoy) { e.IsFromPrevious, e.Holders = true, nil }, []string{note + ": no connection is left"}},
 		{func(e *status.OldEnvoy) { e.Problem, e.Holders = "why", nil }, []string{note + ": held by unknown workloads (why)"}},
-		{func(e *status.OldEnvoy) { e.Closing = closeAfter(time.Hour, true) }, []string{note + held + "; its connections are reset from 2030-01-10T01:00:00Z to"}},
+		{func(e *status.OldEnvoy) { e.Closing = closeAfter(time.Hour, true) }, []string{note + held + "; its connections will be reset from 2030-01-10T01:00:00Z to"}},
 		{func(e *status.OldEnvoy) { e.Closing = closeAfter(0, false) }, []string{"old Envoys warning: an old Envoy must close its connections: " + name + held + "; its"}},
 	} {
 		e := status.OldEnvoy{

@@ -100,7 +100,7 @@ func (e OldEnvoy) DescribeClosing() string {
 	if e.Closing.Reason == "" {
 		return ""
 	}
-	return fmt.Sprintf("its connections are reset from %s to %s, because %s", FormatMoment(e.Closing.Start), FormatMoment(e.Closing.End), e.Closing.Reason)
+	return fmt.Sprintf("its connections will be reset from %s to %s, because %s", FormatMoment(e.Closing.Start), FormatMoment(e.Closing.End), e.Closing.Reason)
 }
 
 // Describe returns one line for `status`.
