@@ -3,7 +3,10 @@ package handover
 import (
 	"io/fs"
 	"os"
+	"slices"
 	"time"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
 )
 
 // The admin socket of an old Envoy has the sticky bit, which means nothing else on a socket, and the beginning of the drain
@@ -27,4 +30,9 @@ func writeMarker(admin string, since time.Time) error {
 		return err
 	}
 	return os.Chmod(admin, info.Mode()|fs.ModeSticky)
+}
+
+// HasOld reports whether a connected Envoy is old, even before the Manager has recognized it.
+func HasOld(envoys Envoys) bool {
+	return slices.ContainsFunc(envoys.Envoys(), func(e cache.Envoy) bool { return !readMarker(e.Admin).IsZero() })
 }

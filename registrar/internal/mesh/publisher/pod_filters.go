@@ -82,7 +82,7 @@ func (t *podTable) buildAccessFilters(b *batch.Batch, pod model.Pod, rp resource
 			switch isWithdrawn := resource.IsWithdrawn(rp, name); {
 			case isWithdrawn && t.exports.withdrawn[name].isClosed:
 				applied = access.Rule{{Port: access.OtherPorts}}
-			case isWithdrawn && !t.cache.Has(cache.Key{Kind: cache.Extension, Name: name}):
+			case isWithdrawn && !t.cache.Has(cache.Key{Kind: cache.Extension, Name: name}) && t.hasOldEnvoy != nil && t.hasOldEnvoy():
 				continue // an earlier registrar may have closed it, and Envoy keeps that version
 			}
 			if f, ok := resource.AccessFilter(admitted, applied, name); ok {

@@ -31,6 +31,8 @@ type Config struct {
 	Catalog Catalog
 	Names   Names
 	Log     *slog.Logger
+	// HasOldEnvoy reports whether a replaced Envoy is connected. It may be nil.
+	HasOldEnvoy func() bool
 	// Domain and TrustDomain of the mesh, and its address ranges.
 	Domain      string
 	TrustDomain string
