@@ -8,7 +8,6 @@ import (
 	"strconv"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	traceservice "go.opentelemetry.io/proto/slim/otlp/collector/trace/v1"
 	"google.golang.org/protobuf/proto"
@@ -19,7 +18,7 @@ import (
 	"github.com/portolan-mesh/portolan/scripts/harness/wait"
 )
 
-// slowCollector accepts a batch of spans every few seconds, until fast is closed.
+// slowCollector accepts no span until fast is closed, so that the queue fills at any rate of requests.
 type slowCollector struct {
 	fast      chan struct{}
 	shopSpans atomic.Int64
@@ -41,16 +40,17 @@ func (c *slowCollector) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusBadRequest)
 		return
 	}
+	select {
+	case <-c.fast:
+	case <-r.Context().Done(): // the exporter sends the batch again
+		return
+	}
 	for _, spans := range request.GetResourceSpans() {
 		for _, a := range spans.GetResource().GetAttributes() {
 			if a.GetKey() == "k8s.namespace.name" && a.GetValue().GetStringValue() == shop {
 				c.shopSpans.Add(int64(len(spans.GetScopeSpans()[0].GetSpans())))
 			}
 		}
-	}
-	select {
-	case <-c.fast:
-	case <-time.After(5 * time.Second): // half of the exporter's timeout
 	}
 }
 
@@ -72,7 +72,7 @@ func exhaustExportQueue(t *testing.T, n neighbors) {
 			return nodetest.SumMetric(t, "portolan_telemetry_dropped_total", `reason="queue_full"`)
 		}
 		before := countDropped()
-		wait.Within(t, readyTimeout, func() string {
+		wait.For(t, func() string {
 			if send(tracer, ofOps, 500); countDropped() == before {
 				return "no span is dropped"
 			}

@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -14,6 +15,7 @@ import (
 	"github.com/containernetworking/plugins/pkg/ns"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/plugins/connection"
 	"github.com/portolan-mesh/portolan/scripts/harness/load"
 	"github.com/portolan-mesh/portolan/scripts/harness/node"
 	"github.com/portolan-mesh/portolan/scripts/harness/nodetest"
@@ -219,10 +221,25 @@ func TestPodUsage(t *testing.T) {
 	}
 }
 
+// awaitNoConnections waits until no process has a connection in the pods.
+func awaitNoConnections(t *testing.T, pods ...*node.Pod) {
+	t.Helper()
+	for _, p := range pods {
+		wait.Until(t, "Envoy has closed the connections of "+p.Spec.Name, func() bool {
+			open, err := connection.List(p.Netns)
+			must(t, err)
+			return !slices.ContainsFunc(open, func(c connection.Open) bool { return c.Inode() != 0 })
+		})
+	}
+}
+
 // exhaustHeap stalls connections to a pod of shop until their client is refused.
 func exhaustHeap(t *testing.T, n neighbors) {
 	t.Helper()
-	f := startFlood(t, n.addNamed(t, ops, servingPod("hoarder")), n.addNamed(t, shop, servingPod("downloads")))
+	client, server := n.addNamed(t, ops, servingPod("hoarder")), n.addNamed(t, shop, servingPod("downloads"))
+	// Closing the connections takes about a second of Envoy's CPU time, which has no enforced share and belongs to no later test.
+	t.Cleanup(func() { awaitNoConnections(t, client, server) })
+	f := startFlood(t, client, server)
 	f.stallUntilRefused(t, 0)
 	t.Logf("refused after %d connections", len(f.open))
 	awaitOverload(t, "hoarder", "heap")
