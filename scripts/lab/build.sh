@@ -2,7 +2,7 @@
 # Builds the lab's programs and its two images into bin/lab. Each upstream program has its own module with
 # pinned versions. All checkouts share a cache of the results; their names depend on the module's files, the
 # compiler and its flags. The lab does not need the programs from spire on, which only tests use.
-# usage: build.sh [hyperkube|containerd|coredns|flannel|kube-network-policies|xtables|spire|conformance|echo|flagger|certmanager|otlpreceiver|podinfo|traefik|hyperkube-oldest]...
+# usage: build.sh [hyperkube|containerd|coredns|flannel|kube-network-policies|xtables|spire|conformance|echo|flagger|certmanager|otlpreceiver|podinfo|traefik|seaweedfs|hyperkube-oldest]...
 # environment: KUBERNETES (source, or packages for conda-forge's build; the default is packages if micromamba is
 # installed on an amd64 machine, unless LONG is set), LAB_NETWORK (adds the programs of flannel or ptp)
 set -euo pipefail
@@ -13,7 +13,8 @@ cache=${XDG_CACHE_HOME:-$HOME/.cache}/portolan-lab
 export CGO_ENABLED=0 GOGC=400 # as in the Makefile
 packages=(kubernetes-{server,node,client}=1.34.3)
 oldest_packages=(kubernetes-{server,node,client}=1.31.4) # the oldest minor version that README.md promises
-traefik_version=3.7.1
+# The programs that come only from conda-forge: their package's version, and its binary.
+declare -A applications=([traefik]='3.7.1 traefik' [seaweedfs]='4.18 weed')
 
 home() { # PROGRAM: prints its module directory
   case $1 in
@@ -69,10 +70,12 @@ create_prefix() { # DIR PACKAGE...: installs packages from conda-forge into DIR/
     --prefix "$1/.packages" "${@:2}"
   rm -rf "$1/.mamba"
 }
-install_traefik() { # traefik DIR
-  echo "installing traefik $traefik_version from conda-forge"
-  create_prefix "$2" "traefik=$traefik_version"
-  mv "$2/.packages/bin/traefik" "$2/"
+install_application() { # PROGRAM DIR
+  local pinned binary
+  read -r pinned binary <<< "${applications[$1]}"
+  echo "installing $1 $pinned from conda-forge"
+  create_prefix "$2" "$1=$pinned"
+  mv "$2/.packages/bin/$binary" "$2/"
 }
 install_packages() { # PROGRAM DIR FLAG...: creates a hyperkube that runs conda-forge's binaries
   echo "installing ${packages[*]} from conda-forge"
@@ -98,8 +101,8 @@ program() { # PROGRAM: builds it into the cache if it is not there, and links it
   if [ -e "$(home "$1")/patch.sh" ]; then create=compile_patched; fi
   if [ "$1" = xtables ]; then
     create=unpack_xtables dir=$cache/$1-$(cat /etc/os-release "$here/networks/xtables.sh" | sha256sum | cut -c1-16)
-  elif [ "$1" = traefik ]; then
-    create=install_traefik dir=$cache/$1-$traefik_version
+  elif [ -v "applications[$1]" ]; then
+    create=install_application dir=$cache/$1-${applications[$1]% *}
   else
     dir=$cache/$1-$(key "$1" "${flags[@]}" "${inputs[@]}")
   fi
