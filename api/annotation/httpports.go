@@ -24,6 +24,10 @@ func (s PortSelector) Matches(service, name string, number uint16) bool {
 	return (s.Service == "" || s.Service == service) && (s.Port == "" || s.Port == name || s.Port == strconv.Itoa(int(number)))
 }
 
+// OverridesName reports whether the entry also marks a port whose name declares raw TCP, such as tcp-api. That takes both a
+// Service and a port, because a broader entry could select a database's port by accident.
+func (s PortSelector) OverridesName() bool { return s.Service != "" && s.Port != "" }
+
 // String returns the entry in its shortest notation.
 func (s PortSelector) String() string {
 	switch {

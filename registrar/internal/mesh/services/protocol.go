@@ -41,7 +41,7 @@ func (e *Engine) findDeclared(key model.ServiceKey, p model.ServicePort, targets
 	return FindDeclared(key.Name, p, e.httpPorts[key.Namespace], targets...)
 }
 
-// FindDeclared returns the protocol that a Service's port declares, port.HTTP if only httpPorts selects it, or port.Unknown.
+// FindDeclared returns the protocol that a Service's port declares, port.HTTP if only httpPorts marks it, or port.Unknown.
 // targets are its target ports, as far as they are known.
 func FindDeclared(service string, p model.ServicePort, httpPorts []annotation.PortSelector, targets ...uint16) port.Protocol {
 	protocol := parseProtocol(p)
@@ -49,8 +49,10 @@ func FindDeclared(service string, p model.ServicePort, httpPorts []annotation.Po
 	if p.AppProtocol == "" && protocol.Class() == port.ClassHTTP && (isServerFirst(p.Number) || slices.ContainsFunc(targets, isServerFirst)) {
 		protocol = port.Unknown
 	}
-	isSelected := func(s annotation.PortSelector) bool { return s.Matches(service, p.Name, p.Number) }
-	if protocol == port.Unknown && slices.ContainsFunc(httpPorts, isSelected) {
+	isMarked := func(s annotation.PortSelector) bool {
+		return s.Matches(service, p.Name, p.Number) && (protocol == port.Unknown || s.OverridesName())
+	}
+	if p.AppProtocol == "" && protocol.Class() != port.ClassHTTP && slices.ContainsFunc(httpPorts, isMarked) {
 		return port.HTTP
 	}
 	return protocol
