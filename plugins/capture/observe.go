@@ -12,8 +12,8 @@ import (
 
 // ProgramObserve is the name of an optional BPF program, which is appended to Config.ServicePrograms. The program gets
 // the packets of redirected TCP connections in both directions, before their addresses are translated. Its result is
-// ignored.
-const ProgramObserve = "observe"
+// ignored. A changed program needs a new name, because a pod's rules keep the program that they were created with.
+const ProgramObserve = "observe2"
 
 // findObserver returns the path of ProgramObserve, or "" if the registrar does not provide it.
 func (c Config) findObserver() string {

@@ -1,6 +1,7 @@
 package destinations
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -16,9 +17,9 @@ import (
 )
 
 const (
-	// countsPin is the pin of observer.counts, after the programs' path prefix.
-	countsPin = "observations"
-	// maxObserved limits the ClusterIPs and ports with counts. Further ports are not observed.
+	// servicesPin and podsPin are the pins of the observer's maps, after the programs' path prefix.
+	servicesPin, podsPin = "observations", "pod-observations"
+	// maxObserved limits the addresses and ports in each map. Further ports are not observed.
 	maxObserved = 1 << 14
 	// maxPending limits the connections that wait for their first bytes. Beyond it, the oldest are not counted.
 	maxPending = 1 << 13
@@ -27,8 +28,9 @@ const (
 // observer provides capture.ProgramObserve, and reads its counts. It is safe for concurrent use.
 type observer struct {
 	mu sync.Mutex
-	// counts holds a model.Observation for each key. It is nil until the map is opened.
-	counts *ebpf.Map
+	// services and pods hold a model.Observation for each key. They are nil until they are opened. Pod IPs have their own map, so
+	// that a client that calls every pod leaves room for the ClusterIPs.
+	services, pods *ebpf.Map
 	// failure is why the program is missing. Calls do not need it, so only ReadObservations reports this.
 	failure error
 }
@@ -37,51 +39,69 @@ type observer struct {
 func (o *observer) open(programs string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.failure = o.pinCounts(programs)
-	if path := programs + capture.ProgramObserve; o.failure == nil && !exists(path) {
-		o.failure = pinObserver(path, o.counts)
+	program := programs + capture.ProgramObserve
+	var servicesErr, podsErr error
+	o.services, servicesErr = pinCounts(o.services, programs+servicesPin, program)
+	o.pods, podsErr = pinCounts(o.pods, programs+podsPin, program)
+	if o.failure = cmp.Or(servicesErr, podsErr); o.failure == nil && !exists(program) {
+		o.failure = pinObserver(program, o.services, o.pods)
 	}
 }
 
-func (o *observer) pinCounts(programs string) (err error) {
-	path := programs + countsPin
+// pinCounts returns the map that is pinned at path. counts is its last result.
+func pinCounts(counts *ebpf.Map, path, program string) (_ *ebpf.Map, err error) {
 	switch {
-	case o.counts != nil:
+	case counts != nil:
 	case exists(path):
-		o.counts, err = ebpf.LoadPinnedMap(path, nil)
+		counts, err = ebpf.LoadPinnedMap(path, nil)
 	default:
-		_ = os.Remove(programs + capture.ProgramObserve) // if it exists, it writes to a lost map
-		o.counts, err = ebpf.NewMap(&ebpf.MapSpec{
+		_ = os.Remove(program) // if it exists, it writes to a lost map
+		counts, err = ebpf.NewMap(&ebpf.MapSpec{
 			Name: "portolan_counts", Type: ebpf.Hash, KeySize: keySize, ValueSize: uint32(binary.Size(model.Observation{})),
 			MaxEntries: maxObserved, Flags: unix.BPF_F_NO_PREALLOC,
 		})
 	}
 	if err != nil || exists(path) {
-		return err
+		return counts, err
 	}
-	return errors.Join(o.counts.Unpin(), o.counts.Pin(path))
+	return counts, errors.Join(counts.Unpin(), counts.Pin(path))
 }
 
-func pinObserver(path string, counts *ebpf.Map) error {
+func pinObserver(path string, services, pods *ebpf.Map) error {
 	pending, err := ebpf.NewMap(&ebpf.MapSpec{Name: "portolan_flows", Type: ebpf.LRUHash, KeySize: keySize, ValueSize: flowSize, MaxEntries: maxPending})
 	if err != nil {
 		return err
 	}
 	defer func() { _ = pending.Close() }() // the program keeps the map
-	program, err := ebpf.NewProgram(&ebpf.ProgramSpec{Name: "portolan_watch", Type: ebpf.SocketFilter, Instructions: buildObserver(pending, counts)})
+	program, err := ebpf.NewProgram(&ebpf.ProgramSpec{Name: "portolan_watch", Type: ebpf.SocketFilter, Instructions: buildObserver(pending, services, pods)})
 	if err != nil {
 		return err
 	}
 	return errors.Join(program.Pin(path), program.Close())
 }
 
-// dropDeleted deletes the counts of deleted ports, because another Service can get the ClusterIP.
+// dropDeleted deletes the counts of deleted ports and pods, because another Service or pod can get the address.
 func (o *observer) dropDeleted(changes map[netip.AddrPort]model.Destination) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+	deletedPods := map[netip.Addr]bool{}
 	for at, d := range changes {
-		if d == model.NotCaptured && o.counts != nil {
-			_ = o.counts.Delete(new(encodeKey(at))) // most ports have no counts
+		switch {
+		case d != model.NotCaptured:
+		case at.Port() == 0:
+			deletedPods[at.Addr().Unmap()] = true
+		case o.services != nil:
+			_ = o.services.Delete(new(encodeKey(at))) // most ports have no counts
+		}
+	}
+	if len(deletedPods) == 0 {
+		return
+	}
+	observed := map[netip.AddrPort]model.Observation{}
+	_ = readCounts(o.pods, observed) // ReadObservations reports the error
+	for at := range observed {
+		if deletedPods[at.Addr()] {
+			_ = o.pods.Delete(new(encodeKey(at))) // only a missing key fails
 		}
 	}
 }
@@ -89,12 +109,12 @@ func (o *observer) dropDeleted(changes map[netip.AddrPort]model.Destination) {
 func (o *observer) close() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	_ = o.counts.Close() // accepts nil
-	o.counts = nil
+	_, _ = o.services.Close(), o.pods.Close() // Close accepts nil
+	o.services, o.pods = nil, nil
 }
 
-// ReadObservations returns how the raw TCP connections of this node's pods to Services began, by ClusterIP and port.
-// It does not open the table.
+// ReadObservations returns how the raw TCP connections of this node's pods began, by ClusterIP or pod IP and port. It includes
+// those that are still open. It does not open the table.
 func (t *Table) ReadObservations() (map[netip.AddrPort]model.Observation, error) {
 	o := &t.observer
 	o.mu.Lock()
@@ -103,17 +123,22 @@ func (t *Table) ReadObservations() (map[netip.AddrPort]model.Observation, error)
 		return nil, explainError("load the BPF program that recognizes HTTP", o.failure)
 	}
 	out := map[netip.AddrPort]model.Observation{}
-	if o.counts == nil {
-		return out, nil
-	}
-	var k key
-	var value model.Observation
-	entries := o.counts.Iterate()
-	for entries.Next(&k, &value) {
-		out[k.decode()] = value
-	}
-	if err := entries.Err(); err != nil {
+	if err := errors.Join(readCounts(o.pods, out), readCounts(o.services, out)); err != nil {
 		return nil, fmt.Errorf("read the observed protocols: %w", err)
 	}
 	return out, nil
+}
+
+// readCounts adds the entries of a map, which may be nil, to out.
+func readCounts(counts *ebpf.Map, out map[netip.AddrPort]model.Observation) error {
+	if counts == nil {
+		return nil
+	}
+	var k key
+	var value model.Observation
+	entries := counts.Iterate()
+	for entries.Next(&k, &value) {
+		out[k.decode()] = value
+	}
+	return entries.Err()
 }

@@ -11,7 +11,7 @@ import (
 
 // The layout of a flow, which is a connection that has not been counted yet. Its key is the client's address and port.
 const (
-	// flowDialed is the key of the ClusterIP and port.
+	// flowDialed is the key of the dialed address and port.
 	flowDialed = 0
 	// flowClientStart and flowServerStart are the sequence numbers of each side's first byte.
 	flowClientStart = keySize
@@ -19,7 +19,9 @@ const (
 	// flowClientKind and flowServerKind are 0 until that side has sent data.
 	flowClientKind = keySize + 8
 	flowServerKind = keySize + 12
-	flowSize       = keySize + 16
+	// flowListener is the port of Envoy's listener, which tells a pod IP from a ClusterIP.
+	flowListener = keySize + 16
+	flowSize     = keySize + 20
 )
 
 // The kinds of first bytes, in the order of the fields of model.Observation.
@@ -47,20 +49,23 @@ const (
 
 	// regPayloadOffset replaces regTCPOffset once the header is copied.
 	regPayloadOffset = regTCPOffset
-	regFlow          = asm.R8
-	regKind          = asm.R9
+	// regCounts replaces regPayloadOffset once the flow is classified.
+	regCounts = regTCPOffset
+	regFlow   = asm.R8
+	regKind   = asm.R9
 )
 
 // The labels of the observer's parts.
 const (
-	labelServer = "server"
-	labelClient = "client"
-	labelDecide = "decide"
+	labelListener = "listener"
+	labelServer   = "server"
+	labelClient   = "client"
+	labelDecide   = "decide"
 )
 
-// buildObserver returns a socket filter that counts the connections to Envoy's listener for raw TCP Service ports, by
+// buildObserver returns a socket filter that counts the connections to Envoy's listeners for raw TCP, by
 // the first bytes in each direction. Those bytes never leave its stack.
-func buildObserver(pending, counts *ebpf.Map) asm.Instructions {
+func buildObserver(pending, services, pods *ebpf.Map) asm.Instructions {
 	return slices.Concat(
 		loadKey(),
 		copyFromPacket(asm.Mov.Imm(asm.R2, 0), stackByte, 1), // loadSource needs the IP version
@@ -71,10 +76,11 @@ func buildObserver(pending, counts *ebpf.Map) asm.Instructions {
 			asm.RSh.Imm(asm.R0, 4),
 			asm.LSh.Imm(asm.R0, 2),
 			asm.Add.Reg(regPayloadOffset, asm.R0),
-			asm.LoadMem(asm.R0, asm.RFP, stackTCP, asm.Half),
-			asm.HostTo(asm.BE, asm.R0, asm.Half),
-			asm.JNE.Imm(asm.R0, port.ServicesTCP, labelClient),
-			asm.LoadMem(asm.R0, asm.RFP, stackTCP+tcpFlags, asm.Byte),
+			asm.LoadMem(asm.R1, asm.RFP, stackTCP, asm.Half),
+			asm.HostTo(asm.BE, asm.R1, asm.Half),
+			asm.JEq.Imm(asm.R1, port.ServicesPod, labelListener),
+			asm.JNE.Imm(asm.R1, port.ServicesTCP, labelClient),
+			asm.LoadMem(asm.R0, asm.RFP, stackTCP+tcpFlags, asm.Byte).WithSymbol(labelListener),
 			asm.And.Imm(asm.R0, tcpFlagSYN),
 			asm.JEq.Imm(asm.R0, 0, labelServer),
 		},
@@ -93,20 +99,21 @@ func buildObserver(pending, counts *ebpf.Map) asm.Instructions {
 		classifyRequest(),
 
 		setLabel(labelDecide, decideKind()),
-		countFlow(pending, counts),
+		countFlow(pending, services, pods),
 		asm.Instructions{asm.Mov.Imm(asm.R0, 0).WithSymbol(labelNoMatch), asm.Return()},
 	)
 }
 
-// addFlow handles Envoy's SYN-ACK, which has the initial sequence numbers of both sides.
+// addFlow handles Envoy's SYN-ACK, which has the initial sequence numbers of both sides. R1 holds its source port.
 func addFlow(pending *ebpf.Map) asm.Instructions {
 	return slices.Concat(
 		clearValue(),
+		asm.Instructions{asm.StoreMem(asm.RFP, stackValue+flowListener, asm.R1, asm.Word)},
 		loadTCPNumber(tcpAck),
 		asm.Instructions{asm.StoreMem(asm.RFP, stackValue+flowClientStart, asm.R0, asm.Word)},
 		loadTCPNumber(tcpSequence),
 		asm.Instructions{asm.Add.Imm(asm.R0, 1), asm.StoreMem(asm.RFP, stackValue+flowServerStart, asm.R0, asm.Word)},
-		putValue(pending, stackKey, ebpf.UpdateAny),
+		putValue(selectMap(pending), stackKey, ebpf.UpdateAny),
 		asm.Instructions{asm.Ja.Label(labelNoMatch)},
 	)
 }
@@ -138,7 +145,7 @@ func loadSource() asm.Instructions {
 // findFlow sets regFlow. It exits unless the packet has the sequence number in the flow's field start.
 func findFlow(pending *ebpf.Map, start int16) asm.Instructions {
 	return slices.Concat(
-		callWithKey(asm.FnMapLookupElem, pending, stackClient),
+		callWithKey(asm.FnMapLookupElem, selectMap(pending), stackClient),
 		asm.Instructions{asm.JEq.Imm(asm.R0, 0, labelNoMatch), asm.Mov.Reg(regFlow, asm.R0)},
 		loadTCPNumber(tcpSequence),
 		asm.Instructions{asm.LoadMem(asm.R1, regFlow, start, asm.Word), asm.JNE.Reg(asm.R0, asm.R1, labelNoMatch)},
@@ -209,13 +216,16 @@ func matchPayload(pattern string, kind int32, matched, otherwise string) (progra
 }
 
 // decideKind sets regKind and stackKey for the whole flow, or exits if the kind depends on data that is still to come.
+// A flow to a pod IP always waits for the server. Envoy accepts it on any port, so a port scan would otherwise fill the map.
 func decideKind() asm.Instructions {
-	const decided = "decided"
+	const response, decided = "response", "decided"
 	return append(asm.Instructions{
 		asm.LoadMem(regKind, regFlow, flowClientKind, asm.Word),
 		asm.JEq.Imm(regKind, 0, labelNoMatch),
-		asm.JEq.Imm(regKind, kindOther, decided),
-		asm.LoadMem(asm.R0, regFlow, flowServerKind, asm.Word),
+		asm.JNE.Imm(regKind, kindOther, response),
+		asm.LoadMem(asm.R0, regFlow, flowListener, asm.Word),
+		asm.JEq.Imm(asm.R0, port.ServicesTCP, decided),
+		asm.LoadMem(asm.R0, regFlow, flowServerKind, asm.Word).WithSymbol(response),
 		asm.JEq.Imm(asm.R0, 0, labelNoMatch),
 		asm.JEq.Reg(asm.R0, regKind, decided),
 		asm.Mov.Imm(regKind, kindOther),
@@ -223,10 +233,17 @@ func decideKind() asm.Instructions {
 }
 
 // countFlow deletes the flow and counts it. If both sides send concurrently, only one of the deletions succeeds.
-func countFlow(pending, counts *ebpf.Map) asm.Instructions {
-	const found, increment = "found", "increment"
+func countFlow(pending, services, pods *ebpf.Map) asm.Instructions {
+	const selected, found, increment = "selected", "found", "increment"
+	counts := asm.Mov.Reg(asm.R1, regCounts)
 	return slices.Concat(
-		callWithKey(asm.FnMapDeleteElem, pending, stackClient),
+		asm.Instructions{
+			asm.LoadMapPtr(regCounts, services.FD()),
+			asm.LoadMem(asm.R0, regFlow, flowListener, asm.Word),
+			asm.JEq.Imm(asm.R0, port.ServicesTCP, selected),
+			asm.LoadMapPtr(regCounts, pods.FD()),
+		},
+		setLabel(selected, callWithKey(asm.FnMapDeleteElem, selectMap(pending), stackClient)),
 		asm.Instructions{asm.JNE.Imm32(asm.R0, 0, labelNoMatch)},
 		callWithKey(asm.FnMapLookupElem, counts, stackKey),
 		asm.Instructions{asm.JNE.Imm(asm.R0, 0, found)},
@@ -259,13 +276,16 @@ func clearValue() (program asm.Instructions) {
 }
 
 // putValue stores stackValue under the key at keyOffset.
-func putValue(m *ebpf.Map, keyOffset int32, flags ebpf.MapUpdateFlags) asm.Instructions {
+func putValue(setMap asm.Instruction, keyOffset int32, flags ebpf.MapUpdateFlags) asm.Instructions {
 	return append(asm.Instructions{asm.Mov.Reg(asm.R3, asm.RFP), asm.Add.Imm(asm.R3, stackValue), asm.Mov.Imm(asm.R4, int32(flags))},
-		callWithKey(asm.FnMapUpdateElem, m, keyOffset)...)
+		callWithKey(asm.FnMapUpdateElem, setMap, keyOffset)...)
 }
 
-func callWithKey(fn asm.BuiltinFunc, m *ebpf.Map, keyOffset int32) asm.Instructions {
-	return asm.Instructions{asm.LoadMapPtr(asm.R1, m.FD()), asm.Mov.Reg(asm.R2, asm.RFP), asm.Add.Imm(asm.R2, keyOffset), fn.Call()}
+func selectMap(m *ebpf.Map) asm.Instruction { return asm.LoadMapPtr(asm.R1, m.FD()) }
+
+// callWithKey calls a function of the map that setMap puts into R1.
+func callWithKey(fn asm.BuiltinFunc, setMap asm.Instruction, keyOffset int32) asm.Instructions {
+	return asm.Instructions{setMap, asm.Mov.Reg(asm.R2, asm.RFP), asm.Add.Imm(asm.R2, keyOffset), fn.Call()}
 }
 
 func copyKey(to asm.Register, toOffset int16, from asm.Register, fromOffset int16) (program asm.Instructions) {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/netip"
 	"os"
@@ -33,6 +34,8 @@ type observedPod struct {
 	table    *Table
 	config   capture.Config
 	listener net.Listener
+	// podListener gets the connections to pod IPs.
+	podListener net.Listener
 }
 
 func newObservedPod(tb testing.TB) *observedPod {
@@ -49,6 +52,7 @@ func newObservedPod(tb testing.TB) *observedPod {
 	p.config = capture.Config{ServiceReplies: true, ServicePrograms: p.table.Programs(), IPv6: true}
 	must(tb, capture.Apply(p.Path, p.config))
 	p.listener = p.Listen(tb, net.ListenConfig{}, "tcp", fmt.Sprintf(":%d", port.ServicesTCP))
+	p.podListener = p.Listen(tb, net.ListenConfig{}, "tcp", fmt.Sprintf(":%d", port.ServicesPod))
 	return p
 }
 
@@ -61,7 +65,11 @@ func (p *observedPod) exchange(to netip.AddrPort, messages ...string) error {
 	}
 	defer client.Close()
 	wait.Limit(client)
-	server, err := wait.Accept(p.listener)
+	listener := p.podListener
+	if to == web || to == db {
+		listener = p.listener
+	}
+	server, err := wait.Accept(listener)
 	if err != nil {
 		return err
 	}
@@ -115,6 +123,28 @@ func TestObserve(t *testing.T) {
 		for _, messages := range connections {
 			p.expect(t, web, want, messages...)
 			p.expect(t, db, want, messages...)
+		}
+	}
+}
+
+// The ports of a pod IP are counted once the server has sent data, so a port scan cannot fill the map. Their counts end with the pod.
+func TestObservePods(t *testing.T) {
+	t.Parallel()
+	p := newObservedPod(t)
+	for _, ip := range []netip.Addr{netip.MustParseAddr("10.96.0.77"), netip.MustParseAddr("fd00::77")} {
+		at := func(number uint16) netip.AddrPort { return netip.AddrPortFrom(ip, number) }
+		must(t, p.table.Update(entries{at(0): model.ToPod}))
+		p.Do(t, func() error {
+			return errors.Join(p.exchange(at(80), request, response), p.exchange(at(81), preface, settings), p.exchange(at(82), "PING\r\n", "+PONG\r\n"),
+				p.exchange(at(83), "", "220 ready\r\n", "HELO\r\n"), p.exchange(at(84), "a probe\r\n"), p.exchange(at(85), request))
+		})
+		want := map[netip.AddrPort]model.Observation{at(80): {HTTP1: 1}, at(81): {HTTP2: 1}, at(82): {Other: 1}, at(83): {Other: 1}}
+		if got, err := p.table.ReadObservations(); err != nil || !maps.Equal(got, want) {
+			t.Errorf("observed %+v (%v), want %+v", got, err, want)
+		}
+		must(t, p.table.Update(entries{at(0): model.NotCaptured}))
+		if got, err := p.table.ReadObservations(); err != nil || len(got) > 0 {
+			t.Errorf("observed %+v (%v) after the pod was deleted", got, err)
 		}
 	}
 }

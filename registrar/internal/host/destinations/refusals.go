@@ -26,8 +26,8 @@ func countRefusal(refusals *ebpf.Map) asm.Instructions {
 		loadSource(),
 		copyKey(asm.RFP, stackClient+keySize, asm.RFP, stackKey),
 		clearValue(),
-		putValue(refusals, stackClient, ebpf.UpdateNoExist),
-		callWithKey(asm.FnMapLookupElem, refusals, stackClient),
+		putValue(selectMap(refusals), stackClient, ebpf.UpdateNoExist),
+		callWithKey(asm.FnMapLookupElem, selectMap(refusals), stackClient),
 		asm.Instructions{asm.JEq.Imm(asm.R0, 0, labelMatch), asm.Mov.Imm(asm.R1, 1), asm.StoreXAdd(asm.R0, asm.R1, asm.DWord)},
 	)
 }
