@@ -1,13 +1,17 @@
 package cli
 
 import (
+	"cmp"
+	"compress/gzip"
 	"context"
 	"errors"
 	"fmt"
+	"net/url"
 	"strconv"
 
 	"github.com/spf13/cobra"
 
+	"github.com/portolan-mesh/portolan/api/authority"
 	"github.com/portolan-mesh/portolan/registrar/internal/app/flags"
 	"github.com/portolan-mesh/portolan/registrar/internal/app/process"
 	"github.com/portolan-mesh/portolan/registrar/internal/app/report"
@@ -22,7 +26,8 @@ import (
 
 // NewConsoleCommand returns `registrar console`.
 func NewConsoleCommand(s process.Streams) *cobra.Command {
-	var node, services bool
+	var node, services, compress bool
+	var namespaces []string
 	var socket, address, output string
 	cmd := &cobra.Command{
 		Use:   "console",
@@ -36,11 +41,23 @@ func NewConsoleCommand(s process.Streams) *cobra.Command {
 			if !node {
 				return errors.New("--node is required, and shows only this node; for all nodes of a cluster, use kubectl portolan console")
 			}
-			path := status.ConsolePath + "?services=" + strconv.FormatBool(services)
+			if output == "" && (compress || len(namespaces) > 0) {
+				return errors.New("--gzip and --namespaces apply only to the printed data: add -o json")
+			}
+			for _, namespace := range namespaces {
+				if !authority.ValidLabel(namespace) {
+					return fmt.Errorf("--namespaces %.80q: write the names of namespaces, such as shop,billing", namespace)
+				}
+			}
+			path := status.ConsolePath + "?" + url.Values{"services": {strconv.FormatBool(services)}, "namespace": namespaces}.Encode()
 			raw, err := adminclient.Fetch(cmd.Context(), socket, path)
 			switch {
 			case err != nil:
 				return err
+			case output == "json" && compress:
+				w := gzip.NewWriter(s.Out)
+				_, err = w.Write(raw)
+				return cmp.Or(err, w.Close())
 			case output == "json":
 				_, err = s.Out.Write(raw)
 				return err
@@ -53,6 +70,8 @@ func NewConsoleCommand(s process.Streams) *cobra.Command {
 	cmd.Flags().BoolVar(&node, "node", false, "show the services that this node knows, and the calls of its pods")
 	cmd.Flags().StringVar(&socket, "admin-socket", flags.DefaultAdminSocket, "the registrar's admin socket")
 	cmd.Flags().BoolVar(&services, "services", true, "with -o json: also print the services, and not only the calls")
+	cmd.Flags().StringSliceVar(&namespaces, "namespaces", nil, "with -o json: omit the calls that neither come from nor go to these namespaces")
+	cmd.Flags().BoolVar(&compress, "gzip", false, "with -o json: compress the output")
 	cmd.Flags().StringVarP(&output, "output", "o", "", "set to json to print the data once instead of serving pages")
 	report.AddAddressFlag(cmd.Flags(), &address)
 	return cmd

@@ -12,6 +12,8 @@ func TestConsoleFlags(t *testing.T) {
 		want string
 	}{
 		{nil, "--node is required"},
+		{[]string{"--node", "--gzip"}, "add -o json"},
+		{[]string{"--node", "-o", "json", "--namespaces=shop,a/b"}, `--namespaces "a/b": write the names of namespaces`},
 		{[]string{"--node", "--admin-socket=/nonexistent/admin.sock"}, "no registrar responds at /nonexistent/admin.sock"},
 	} {
 		if code, _, errText := registrar.Run(append([]string{"console"}, tt.args...)...); code != 1 || !strings.Contains(errText, tt.want) {

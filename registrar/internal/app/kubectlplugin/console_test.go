@@ -15,13 +15,13 @@ case "$*" in
 "get nodes"*) printf 'node1 True\nnode2 True\nnode3 True\nnode4 True\nnode5 Unknown\n' ;;
 "get pods -n mesh -l app.kubernetes.io/name=portolan-registrar"*) printf 'node1 registrar-a\nnode2 registrar-b\nnode4 registrar-d\nnode5 registrar-e\n' ;;
 "exec -n mesh registrar-d"*) echo 'registrar: unknown command "console"' >&2; exit 1 ;;
-*"registrar console --node -o json --services=true") echo '{"node": "x", "time": "2026-01-02T03:04:05Z", "services": [{"service": "shop/payments"}]}' ;;
-*"registrar console --node -o json --services=false") echo '{"node": "x", "time": "2026-01-02T03:04:05Z", "calls": [{"service": "shop/payments"}]}' ;;
+*"registrar console --node -o json --services=true --gzip --namespaces=") echo '{"node": "x", "time": "2026-01-02T03:04:05Z", "services": [{"service": "shop/payments"}]}' ;;
+*"registrar console --node -o json --services=false --gzip --namespaces=") echo '{"node": "x", "time": "2026-01-02T03:04:05Z", "calls": [{"service": "shop/payments"}]}' ;;
 *) echo "unexpected: $*" >&2; exit 9 ;;
 esac`
-	c := &kubectl.Cluster{Program: writeKubectl(t, script), Namespace: "mesh"}
+	reader := clusterReader{cluster: &kubectl.Cluster{Program: writeKubectl(t, script), Namespace: "mesh"}}
 	for round, services := range [][]int{{1, 0, 0, 0, 0}, {0, 1, 0, 0, 0}, {0, 0, 0, 0, 0}, {1, 0, 0, 0, 0}} {
-		readings, err := readCluster(t.Context(), c, round)
+		readings, err := reader.read(t.Context())
 		if err != nil || len(readings) != 5 {
 			t.Fatal(readings, err)
 		}

@@ -16,7 +16,9 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/app/report"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/kubectl"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/top"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/sleep"
 )
@@ -46,6 +48,7 @@ type topOptions struct {
 	target unknownName
 	// problems are the problems of the nodes in the latest reading.
 	problems []string
+	reader   clusterReader
 }
 
 func newTopCommand(s process.Streams, c *kubectl.Cluster) *cobra.Command {
@@ -115,6 +118,20 @@ func (o *topOptions) complete(ctx context.Context, c *kubectl.Cluster, args []st
 	return err
 }
 
+// chooseScope returns the namespaces that the argument can name. Without -n, deploy/web is either a service in the namespace
+// deploy, or a workload in the context's namespace.
+func (o *topOptions) chooseScope(ctx context.Context, c *kubectl.Cluster) reading.Scope {
+	if o.allNamespaces || o.outside {
+		return nil
+	}
+	workload, _, _ := strings.Cut(o.target.text, ":")
+	ref, _ := parseWorkloadRef(workload, o.target.namespace) // resolveTarget reports the error
+	if ref.Kind != "" && ref.namespace == "" && o.target.err == nil {
+		ref.namespace, _ = c.CurrentNamespace(ctx) // likewise
+	}
+	return traffic.AddNames(nil, o.query.Namespace, ref.namespace)
+}
+
 // parseTarget sets the query's service and port. It accepts a workload, whose pods resolveTarget looks up.
 func (o *topOptions) parseTarget() error {
 	if o.target.err = o.query.SetTarget(o.target.text); o.target.err == nil {
@@ -161,24 +178,32 @@ func (o *topOptions) resolveTarget(ctx context.Context, c *kubectl.Cluster, m *t
 	return m.Resolve(q)
 }
 
-// read adds one reading of each node to m, unless it fails.
-func (o *topOptions) read(ctx context.Context, c *kubectl.Cluster, round int, m *top.Monitor) error {
+// read adds one reading of each node to m, unless it fails. If the query turns out to need more namespaces, it starts again
+// with an empty m, which then has no rates yet.
+func (o *topOptions) read(ctx context.Context, c *kubectl.Cluster, m *top.Monitor) (hasRestarted bool, err error) {
 	if o.outside {
 		reports, err := o.readOutside(ctx, c)
 		if err == nil {
 			m.AddOutside(reports)
 		}
-		return err
+		return false, err
 	}
-	readings, err := readCluster(ctx, c, round)
-	if err == nil {
+	for ; ; hasRestarted = true {
+		readings, err := o.reader.read(ctx)
+		if err != nil {
+			return false, err
+		}
 		m.Add(readings)
+		o.problems = nil
+		for _, r := range readings {
+			o.problems = append(o.problems, r.Problems...)
+		}
+		scope, isWider := m.WidenScope(o.query, o.reader.scope)
+		if !isWider {
+			return hasRestarted, nil
+		}
+		*m, o.reader.scope = top.Monitor{}, scope
 	}
-	o.problems = nil
-	for _, r := range readings {
-		o.problems = append(o.problems, r.Problems...)
-	}
-	return err
 }
 
 // readOutside selects the callers in the first round.
@@ -196,9 +221,10 @@ func (o *topOptions) readOutside(ctx context.Context, c *kubectl.Cluster) ([]mod
 // run reads all nodes, and prints a report after every reading but the first.
 func (o *topOptions) run(ctx context.Context, s process.Streams, c *kubectl.Cluster) error {
 	var m top.Monitor
+	o.reader = clusterReader{cluster: c, scope: o.chooseScope(ctx, c)}
 	for round := 0; ; round++ {
 		begin := time.Now()
-		err := o.read(ctx, c, round, &m)
+		hasRestarted, err := o.read(ctx, c, &m)
 		switch {
 		case ctx.Err() != nil:
 			return ctx.Err()
@@ -215,8 +241,10 @@ func (o *topOptions) run(ctx context.Context, s process.Streams, c *kubectl.Clus
 			if findTerminal(s.Err) != nil {
 				fmt.Fprintf(s.Err, "measuring for %s\n", o.interval)
 			}
-		} else if err := o.print(s, m.BuildReport(o.query, time.Now())); err != nil || !o.watch {
-			return err
+		} else if !hasRestarted {
+			if err := o.print(s, m.BuildReport(o.query, time.Now())); err != nil || !o.watch {
+				return err
+			}
 		}
 		delay := o.interval
 		if round > 0 { // in a large cluster, do not query the nodes all the time

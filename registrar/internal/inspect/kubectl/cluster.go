@@ -29,6 +29,9 @@ type Cluster struct {
 	Namespace string
 	// Timeout limits each run of kubectl. If it is 0, only the registrars' responses have a limit, of 20 seconds.
 	Timeout time.Duration
+
+	// rejectsHints has a key for each pod and command that AskPodWithHints has had to repeat.
+	rejectsHints sync.Map
 }
 
 // defaultTimeout is longer than a registrar needs on a busy node, and shorter than the API server waits for

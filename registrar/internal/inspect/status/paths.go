@@ -6,7 +6,7 @@ const (
 	DocumentPath = "/status"
 	// CheckPath returns a list of check.Result.
 	CheckPath = "/check"
-	// ConsolePath returns a console.Reading. With services=false the services are omitted.
+	// ConsolePath returns a reading.Reading. With services=false the services are omitted. The parameters namespace form a reading.Scope.
 	ConsolePath = "/console"
 	// ExplainPath returns the explain.Facts for the parameters pod and call.
 	ExplainPath = "/explain"
