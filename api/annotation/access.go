@@ -8,27 +8,33 @@ import (
 	"strings"
 
 	"github.com/portolan-mesh/portolan/api/access"
-	"github.com/portolan-mesh/portolan/api/authority"
 )
 
 // accessDomain is the prefix of the keys for access rules. The keys for one service use its subdomains.
 const accessDomain = "inbound." + ownDomain
 
-// IsAccessKey reports whether key is under inbound.aether.io or one of its subdomains, even if it is unknown.
+// IsAccessKey reports whether key is under inbound.aether.io or one of its subdomains, or has the prefix of a component's rule
+// or dry run, even if it is unknown.
 func IsAccessKey(key string) bool {
 	prefix, _, ok := strings.Cut(lowerASCII(key), "/")
-	return ok && (prefix == accessDomain || strings.HasSuffix(prefix, "."+accessDomain))
+	return ok && (prefix == accessDomain || strings.HasSuffix(prefix, "."+accessDomain) ||
+		prefix+"/" == KeyComponentAllowPrefix || prefix+"/" == KeyComponentDryRunPrefix)
 }
 
 // HasRule reports whether the annotations of a pod or a Namespace ask for an access rule to be enforced. An invalid
 // value counts too, because it must not leave a pod open. A dry run does not count.
 func HasRule(annotations map[string]string, onNamespace bool) bool {
 	for key, value := range annotations {
-		if key == KeyAllow || key == KeyStrict && lowerASCII(trimBlanks(value)) != "false" || onNamespace && strings.HasPrefix(key, KeyAllowPrefix) {
+		if key == KeyAllow || key == KeyStrict && lowerASCII(trimBlanks(value)) != "false" || onNamespace && HasAllowPrefix(key) {
 			return true
 		}
 	}
 	return false
+}
+
+// HasAllowPrefix reports whether key is meant as the access rule for one service or component, even if its name is invalid.
+func HasAllowPrefix(key string) bool {
+	return strings.HasPrefix(key, KeyAllowPrefix) || strings.HasPrefix(key, KeyComponentAllowPrefix)
 }
 
 // AccessSource is everything that determines a pod's access rule and its rate limits.
@@ -36,7 +42,8 @@ type AccessSource struct {
 	// Pod and Namespace are the annotations of the pod and of its Namespace.
 	Pod, Namespace map[string]string
 	// Names are the pod's service names in the metrics, which select the Namespace's keys for one service. If several
-	// have a key, the first name wins.
+	// have a key, the first name wins. The names of the pod's component come first. Their keys only take precedence, and
+	// have no effect on which of the other keys apply.
 	Names []string
 	// Aliases are the names that the pod would have if it had joined the mesh in another way, in order of precedence. If
 	// none of Names has a key, the first alias that has one selects it. A pod therefore keeps its rule when it is renamed.
@@ -51,14 +58,20 @@ type AccessSource struct {
 
 // Selects reports whether a key of the Namespace applies to the pod. Only a key for one service may not.
 func (s AccessSource) Selects(key string) bool {
-	if name, ok := CutRateLimitKey(key); ok {
-		return slices.Contains(s.selectNames(KeyRateLimitPrefix), name)
+	prefix, name, isForService := SplitKey(key)
+	switch {
+	case !isForService:
+		return true
+	case IsComponentName(name):
+		return slices.Contains(s.Names, name)
+	case prefix == KeyRateLimitPrefix:
+		return slices.Contains(s.selectNames(prefix), name)
 	}
-	name, isForService := CutServiceKey(key)
-	return !isForService || slices.Contains(s.selectNames(KeyAllowPrefix, strings.TrimSuffix(key, name)), name)
+	return slices.Contains(s.selectNames(KeyAllowPrefix, prefix), name)
 }
 
-// selectNames returns the names for which the Namespace's keys with these prefixes apply to the pod.
+// selectNames returns the names for which the Namespace's keys with these prefixes apply to the pod, except those of
+// its component.
 func (s AccessSource) selectNames(prefixes ...string) []string {
 	hasKey := func(name string) bool {
 		return slices.ContainsFunc(prefixes, func(prefix string) bool {
@@ -66,10 +79,11 @@ func (s AccessSource) selectNames(prefixes ...string) []string {
 			return ok
 		})
 	}
-	if i := slices.IndexFunc(s.Aliases, hasKey); i >= 0 && !slices.ContainsFunc(s.Names, hasKey) {
+	_, names := SplitNames(s.Names)
+	if i := slices.IndexFunc(s.Aliases, hasKey); i >= 0 && !slices.ContainsFunc(names, hasKey) {
 		return s.Aliases[i : i+1]
 	}
-	return slices.Compact(slices.Clone(s.Names))
+	return slices.Compact(slices.Clone(names))
 }
 
 // Access is the result of ResolveAccess.
@@ -108,7 +122,8 @@ func (s AccessSource) limitAlias(selected []string, rules []access.Rule, strict 
 func isForOtherPorts(e access.Entry) bool { return e.Port == access.OtherPorts }
 
 // ResolveAccess returns a pod's access rule. A port is decided by the first of these that has an entry for it or for
-// "*": the Namespace's key for the pod's service, the pod's allow key, the Namespace's allow key, and strict on either.
+// "*": the Namespace's key for the pod's component, that for its service, the pod's allow key, the Namespace's allow key, and
+// strict on either.
 //
 // The error is an Errors. The pod must then keep its previous rule, or not start if it has none.
 func ResolveAccess(s AccessSource) (Access, error) {
@@ -123,6 +138,10 @@ func ResolveAccess(s AccessSource) (Access, error) {
 			dryRun = rule
 		}
 		rules, dryRuns = append(rules, rule), append(dryRuns, dryRun)
+	}
+	components, _ := SplitNames(s.Names)
+	for _, name := range components {
+		read(namespace, KeyComponentAllowPrefix+name, KeyComponentDryRunPrefix+name)
 	}
 	enforced, tried := s.selectNames(KeyAllowPrefix), s.selectNames(KeyAllowPrefix, KeyDryRunPrefix)
 	for _, name := range tried {
@@ -178,15 +197,12 @@ func ParseNamespaceAccess(annotations map[string]string) NamespaceAccess {
 	return out
 }
 
-// CutServiceKey returns the service that a Namespace's key applies to. ok is false for every other key.
+// CutServiceKey returns the service or component that a Namespace's rule or dry run applies to. ok is false for every other key.
 func CutServiceKey(key string) (service string, ok bool) {
-	if service, ok = strings.CutPrefix(key, KeyAllowPrefix); !ok {
-		service, ok = strings.CutPrefix(key, KeyDryRunPrefix)
+	if service, ok = CutKey(key, KeyAllowPrefix); ok {
+		return service, true
 	}
-	if !ok || !authority.ValidLabel(service) {
-		return "", false
-	}
-	return service, true
+	return CutKey(key, KeyDryRunPrefix)
 }
 
 // accessReader reads the access keys of one object, and collects their errors.
@@ -277,7 +293,7 @@ func SuggestAccessKey(unknown string) string {
 		return "move it to the namespace"
 	}
 	if meant := SuggestKey(unknown); meant != "" {
-		return "write " + meant
+		return formatCorrection(unknown, meant)
 	}
 	return "remove it, or correct its spelling"
 }

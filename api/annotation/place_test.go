@@ -48,6 +48,9 @@ func TestEveryKeyHasAPlace(t *testing.T) {
 		if row.isPrefix() {
 			key += "db"
 		}
+		if strings.HasPrefix(key, "component.") {
+			key += "_master"
+		}
 		for _, onNamespace := range []bool{false, true} {
 			set := keys{key: "true"}
 			if found := FindMisplaced(set, nil, onNamespace); (len(found) == 0) != IsLabelKey(key) {

@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/portolan-mesh/portolan/api/access"
-	"github.com/portolan-mesh/portolan/api/authority"
 	"github.com/portolan-mesh/portolan/api/port"
 )
 
@@ -102,18 +101,13 @@ func (ls RateLimits) filter(keep func(RateLimit) bool) (kept RateLimits) {
 }
 
 // CutRateLimitKey returns the service that a Namespace's key for rate limits applies to. ok is false for every other key.
-func CutRateLimitKey(key string) (service string, ok bool) {
-	if service, ok = strings.CutPrefix(key, KeyRateLimitPrefix); !ok || !authority.ValidLabel(service) {
-		return "", false
-	}
-	return service, true
-}
+func CutRateLimitKey(key string) (service string, ok bool) { return CutKey(key, KeyRateLimitPrefix) }
 
 // ResolveRateLimits returns a pod's valid rate limits, and the errors of the entries that it ignores. tcpPorts are the
 // ports that the pod declares as raw TCP.
 //
-// The Namespace's key for the pod's service takes precedence over the pod's key for each port. Its dry-run entries alone
-// leave the pod's enforced entries in force. An invalid entry does not remove any of s.LastLimits.
+// For each port, the Namespace's key for the pod's component comes first, then that for its service, and then the pod's key.
+// A key's dry-run entries alone leave the next key's enforced entries in force. An invalid entry does not remove any of s.LastLimits.
 func ResolveRateLimits(s AccessSource, tcpPorts []uint16) (valid RateLimits, invalid Errors) {
 	read := func(annotations map[string]string, origin access.Origin) {
 		value, ok := annotations[origin.Key]
@@ -132,8 +126,9 @@ func ResolveRateLimits(s AccessSource, tcpPorts []uint16) (valid RateLimits, inv
 			return len(valid.Enforced(l.Port)) == 0 && (!l.DryRun || len(valid.Tried(l.Port)) == 0)
 		})...)
 	}
-	for _, name := range s.selectNames(KeyRateLimitPrefix) {
-		read(s.Namespace, access.Origin{Key: KeyRateLimitPrefix + name, OnNamespace: true})
+	components, _ := SplitNames(s.Names)
+	for _, name := range append(components, s.selectNames(KeyRateLimitPrefix)...) {
+		read(s.Namespace, access.Origin{Key: FormatKey(KeyRateLimitPrefix, name), OnNamespace: true})
 	}
 	read(s.Pod, access.Origin{Key: KeyRateLimit})
 	slices.SortFunc(valid, RateLimit.compare)

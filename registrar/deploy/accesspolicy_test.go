@@ -203,6 +203,11 @@ func (p accessPolicy) testMessages(t *testing.T) {
 		{annotation.KeyStrict, "yes", `"yes": neither "true" nor "false"; write`},
 		{"inbound.aether.io/alow", "80=mesh", "unknown key; remove it"},
 		{annotation.KeyAllowPrefix + "db_v2", "80=mesh", "unknown key; write the name in lowercase, with a hyphen"},
+		{annotation.KeyDryRunPrefix + "db_master", "80=mesh", `unknown key; write the name in lowercase, with a hyphen for each "." or "_"; the key for a component is like component.dry-run.aether.io/`},
+		{annotation.KeyComponentAllowPrefix + "db", "80=mesh", "unknown key; write the name that `kubectl portolan access` lists"},
+		{annotation.KeyComponentAllowPrefix + "db_a_b", "80=mesh", "unknown key; write the name that"},
+		{annotation.KeyComponentAllowPrefix + "db_master", "80=mesh; 80=none", `"80": listed twice; put`},
+		{annotation.KeyComponentDryRunPrefix + "db_master", "80=shop/a", `"shop/a": not a caller`},
 	} {
 		err := p.create(t, annotations{tt.key: tt.value, annotation.KeyAllowPrefix + "web": "*=mesh"})
 		if !apierrors.IsInvalid(err) || !strings.Contains(err.Error(), tt.key+": "+tt.want) {
@@ -219,6 +224,7 @@ func (p accessPolicy) testUpdates(t *testing.T) {
 	}{
 		{"invalid", annotations{"owner": "shop"}, true},
 		{"invalid", annotations{annotation.KeyAllowPrefix + "db": "80=mesh"}, true},
+		{"invalid", annotations{annotation.KeyComponentAllowPrefix + "db_master": "80=mesh"}, true},
 		{"invalid", annotations{annotation.KeyAllow: "80=shop/b"}, false},
 		{"invalid", annotations{"inbound.aether.io/strikt": "true"}, false},
 		{"invalid", annotations{annotation.KeyStrict: "true"}, true},
@@ -264,6 +270,7 @@ func checkLabelPolicy(t *testing.T, client typedv1.CoreV1Interface) {
 	}{
 		{`null`, `"allow.inbound.aether.io/db": "80=ns/a/sa/b"`, true, false},
 		{`null`, `"allow.inbound.aether.io/db": "80=anyone; 80 /admin=none"`, true, false},
+		{`null`, `"component.allow.aether.io/db_master": "80=ns/a/sa/b"`, true, false},
 		{`"false"`, `"inbound.aether.io/allow": "*=Mesh"`, false, true},
 		{`null`, `"inbound.aether.io/strict": "true"`, true, false},
 		{`null, "inbound.aether.io/strict": "true"`, ``, true, false},

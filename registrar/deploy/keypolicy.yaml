@@ -34,7 +34,7 @@ spec:
     expression: request.kind.kind
   - name: meshKey
     expression: >-
-      r'^(aether\.io/(managed|services)$|([a-z-]+\.)?(endpoint|inbound|config|capture)\.aether\.io/)'
+      r'^(aether\.io/(managed|services)$|(component\.[a-z-]+|([a-z-]+\.)?(endpoint|inbound|config|capture))\.aether\.io/)'
   - name: labelKeys # generated
     expression: >-
       ['aether.io/managed', 'aether.io/services', 'inbound.aether.io/strict']
@@ -62,13 +62,16 @@ spec:
       'inbound.aether.io/strict': 'the pod template or the Namespace',
       'inbound.aether.io/allow': 'the pod template or the Namespace',
       'allow.inbound.aether.io/': 'the Namespace',
+      'component.allow.aether.io/': 'the Namespace',
       'inbound.aether.io/dry-run': 'the pod template or the Namespace',
       'dry-run.inbound.aether.io/': 'the Namespace',
+      'component.dry-run.aether.io/': 'the Namespace',
       'endpoint.aether.io/load-balancing': 'the Service or the pod template',
       'endpoint.aether.io/slow-start': 'the Service or the pod template',
       'endpoint.aether.io/eject-after': 'the Service or the pod template',
       'endpoint.aether.io/rate-limit': 'the pod template',
       'rate-limit.endpoint.aether.io/': 'the Namespace',
+      'component.rate-limit.aether.io/': 'the Namespace',
       'endpoint.aether.io/fault': 'the pod template',
       'config.aether.io/http-ports': 'the Namespace',
       'endpoint.aether.io/failover': 'the Service'}
@@ -183,13 +186,16 @@ spec:
       'inbound.aether.io/strict': 'the pod template or the Namespace',
       'inbound.aether.io/allow': 'the pod template or the Namespace',
       'allow.inbound.aether.io/': 'the Namespace',
+      'component.allow.aether.io/': 'the Namespace',
       'inbound.aether.io/dry-run': 'the pod template or the Namespace',
       'dry-run.inbound.aether.io/': 'the Namespace',
+      'component.dry-run.aether.io/': 'the Namespace',
       'endpoint.aether.io/load-balancing': 'the Service or the pod template',
       'endpoint.aether.io/slow-start': 'the Service or the pod template',
       'endpoint.aether.io/eject-after': 'the Service or the pod template',
       'endpoint.aether.io/rate-limit': 'the pod template',
       'rate-limit.endpoint.aether.io/': 'the Namespace',
+      'component.rate-limit.aether.io/': 'the Namespace',
       'endpoint.aether.io/fault': 'the pod template',
       'config.aether.io/http-ports': 'the Namespace',
       'endpoint.aether.io/failover': 'the Service'}
@@ -204,8 +210,8 @@ spec:
   - name: added
     expression: >-
       variables.keys[0].filter(key, !(key in variables.keys[1]) &&
-      key.matches(r'^(aether\.io/(managed|services)$|([a-z-]+\.)?(endpoint|inbound|config|capture)\.aether\.io/)') &&
-      !(variables.isNamespace && key.matches(r'(^|\.)inbound\.aether\.io/')) &&
+      key.matches(r'^(aether\.io/(managed|services)$|(component\.[a-z-]+|([a-z-]+\.)?(endpoint|inbound|config|capture))\.aether\.io/)') &&
+      !(variables.isNamespace && key.matches(r'((^|\.)inbound|^component\.(allow|dry-run))\.aether\.io/')) &&
       !(key in object.metadata.?annotations.orValue({}) &&
       variables.homes[?key].or(variables.homes[?(key.split('/')[0] + '/')]).orValue('').contains(request.kind.kind)) &&
       !(request.kind.kind == 'Service' && key == 'aether.io/services' && object.metadata.?labels[?key].orValue('').lowerAscii() == 'false'))

@@ -106,6 +106,7 @@ func (m installation) testKeyPolicy(t *testing.T) {
 		{"Namespace", portsLabel + ", " + owned, "", "endpoint.aether.io/ports has no effect as a label"},
 		{"Namespace", limit, "", ""},
 		{"Pod", limit, "", "rate-limit.endpoint.aether.io/db has no effect on a pod; move it to the Namespace"},
+		{"Pod", "annotations: {component.allow.aether.io/db_master: '80=mesh'}", "", "component.allow.aether.io/db_master has no effect on a pod; move it to the Namespace"},
 		{"Deployment", limit, app, "rate-limit.endpoint.aether.io/db has no effect on a Deployment; move it to the Namespace"},
 		{"Service", limit, "", "warning: rate-limit.endpoint.aether.io/db has no effect on a Service; set it on the Namespace"},
 		{"Namespace", ports, "", "warning: endpoint.aether.io/ports has no effect on a Namespace; set it on the pod template"},
@@ -193,6 +194,9 @@ func (p *keyPolicy) compareLabels(t *testing.T) {
 
 // completeKey appends a service's name to a prefix from the table of keys.
 func completeKey(key string) string {
+	if strings.HasPrefix(key, "component.") {
+		return key + "db_master"
+	}
 	if strings.HasSuffix(key, "/") {
 		return key + "db"
 	}

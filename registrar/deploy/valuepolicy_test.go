@@ -303,7 +303,8 @@ func (p valuePolicy) testMessages(t *testing.T) {
 
 // sampleValues has values at the edges of each list's grammar, and mistakes that people make.
 var sampleValues = map[string]struct{ valid, invalid []string }{
-	annotation.KeyRateLimitPrefix + "db": {valid: []string{"8080=5; 8080 each=1"}, invalid: []string{"10/s"}},
+	annotation.KeyRateLimitPrefix + "db":                 {valid: []string{"8080=5; 8080 each=1"}, invalid: []string{"10/s"}},
+	annotation.KeyComponentRateLimitPrefix + "db_master": {valid: []string{"8080=5"}, invalid: []string{"10/s"}},
 	annotation.KeyRateLimit: {
 		valid: []string{
 			"8080=500; 8080 each=50 dry-run,\n\n8080 ns/shop/sa/a.b = 1000000 \n80 spiffe://b.example/ns/A_b=05;",

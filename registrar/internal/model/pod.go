@@ -39,6 +39,9 @@ type Pod struct {
 	// Aliases are the other names that select the namespace's access keys; see annotation.AccessSource. They are stored,
 	// so that editing a label does not remove a running pod's rule. It is nil without Kubernetes, and stored data may lack it.
 	Aliases []string `json:",omitzero"`
+	// Components is Workload.Components, and is stored for the same reason. It is nil without Kubernetes, and in the records
+	// of v0.6.0. Service never has such a name, because v0.6.0 selects keys by it, and mesh hostnames contain it.
+	Components []string `json:",omitzero"`
 	// Hostname is the first label of the pod's own mesh name; empty if it has none.
 	Hostname string `json:",omitempty"`
 	// Identity is the workload identity its certificates carry.
@@ -89,7 +92,7 @@ type Pod struct {
 }
 
 // ReportedName returns the pod's name in the metrics of Kubernetes Services and in reports about access rules.
-func (p Pod) ReportedName() string { return cmp.Or(p.Services.Name, p.Service.Name) }
+func (p Pod) ReportedName() string { return cmp.Or(p.Services.ReportedName(), p.Service.Name) }
 
 // HasRecord reports whether the pod is published in the registry.
 func (p Pod) HasRecord() bool { return len(p.Ports) > 0 || p.Services.HasListeners() }

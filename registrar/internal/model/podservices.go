@@ -1,6 +1,7 @@
 package model
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 	"strconv"
@@ -27,9 +28,11 @@ const (
 // PodServices holds a local pod's settings for Kubernetes Services and pod addresses.
 type PodServices struct {
 	State ServicesState `json:",omitempty"`
-	// Name is the pod's name in the metrics of these calls, a DNS label. It never changes, because Envoy would
-	// close the connections of the listeners that contain it.
-	Name string `json:",omitempty"`
+	// Name is the pod's main name when it joined, a DNS label. Reported replaces it in the metrics of these calls, and is
+	// normally the name of the pod's component. Neither changes, because Envoy would close the connections of the listeners
+	// that contain the name.
+	Name     string `json:",omitempty"`
+	Reported string `json:",omitempty"`
 	// PortsListed is set if Pod.Ports come from the pod's annotations, rather than from the default.
 	PortsListed bool `json:",omitempty"`
 	// ContainerPorts are the TCP ports that the pod's containers declare, in ascending order.
@@ -47,6 +50,9 @@ type PodServices struct {
 	// which the application could use in other pods. It stays set, because the peers' connections must drain.
 	Exported bool `json:",omitempty"`
 }
+
+// ReportedName returns the pod's name in its listeners for Kubernetes Services, or "" if it has none.
+func (s PodServices) ReportedName() string { return cmp.Or(s.Reported, s.Name) }
 
 // FromStartKey marks the record of a pod with PodServices.FromStart. No connection to such a pod is older than its label, so a
 // node that receives the record late resets its pods' plaintext connections to it.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/api/annotation"
@@ -108,9 +109,9 @@ func (s *RuleSource) chooseKey(origin access.Origin, isUniform, isDryRun bool) K
 	k := Key{Object: s.Pod, Workloads: []Workload{{Owner: s.Owner}}}
 	values, allow, dryRun := s.PodKeys, annotation.KeyAllow, annotation.KeyDryRun
 	if name, isForService := annotation.CutServiceKey(origin.Key); isForService || origin.OnNamespace && isUniform {
-		name = cmp.Or(name, s.chooseName())
+		name = s.chooseName(name)
 		k.Object = model.ObjectRef{Kind: kindNamespace, Name: s.Pod.Namespace}
-		values, allow, dryRun = s.NamespaceKeys, annotation.KeyAllowPrefix+name, annotation.KeyDryRunPrefix+name
+		values, allow, dryRun = s.NamespaceKeys, annotation.FormatKey(annotation.KeyAllowPrefix, name), annotation.FormatKey(annotation.KeyDryRunPrefix, name)
 	}
 	k.Name, k.Value = allow, values[allow]
 	if isDryRun {
@@ -119,14 +120,25 @@ func (s *RuleSource) chooseKey(origin access.Origin, isUniform, isDryRun bool) K
 	return k
 }
 
-// chooseName prefers a name that has a key, because a key for another name would displace the key of an alias.
-func (s *RuleSource) chooseName() string {
-	for _, name := range slices.Concat(s.Names, s.Aliases) {
+// chooseName returns the name whose key gets an entry. deciding is the name whose key has it now, if any. The key for a shared
+// name would open the other components too. Otherwise it prefers a name that has a key, because a key for another name would
+// displace the key of an alias.
+func (s *RuleSource) chooseName(deciding string) string {
+	components, names := annotation.SplitNames(s.Names)
+	// A pod with a mesh hostname may have another main name, which then identifies its workload.
+	isShared := len(components) > 0 && (len(names) == 0 || strings.HasPrefix(names[0], annotation.CutComponent(components[0])))
+	switch {
+	case isShared && !annotation.IsComponentName(deciding):
+		return components[0]
+	case deciding != "":
+		return deciding
+	}
+	for _, name := range slices.Concat(names, s.Aliases) {
 		if s.NamespaceKeys[annotation.KeyAllowPrefix+name] != "" {
 			return name
 		}
 	}
-	return s.Names[0]
+	return names[0]
 }
 
 // withKey returns a copy in which the key is set.

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/api/authority"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -41,8 +42,19 @@ func (n Namespace) hasIdleService(name string, outside []Workload) bool {
 	return slices.ContainsFunc(n.Services, func(s model.KubeService) bool {
 		terms := strings.Split(s.Selector, ",")
 		hasName := s.Key.Name == name || slices.Contains(terms, "app="+name) || slices.Contains(terms, "app.kubernetes.io/name="+name)
+		hasName = hasName || name == annotation.NameComponent(findTerm(terms, "app.kubernetes.io/name"), findTerm(terms, "app.kubernetes.io/component"))
 		return hasName && !slices.ContainsFunc(slices.Concat(n.Workloads, outside), func(w Workload) bool { return w.isBehind(s.Key.Name) })
 	})
+}
+
+// findTerm returns the value that a selector's terms require for a label, or "".
+func findTerm(terms []string, label string) string {
+	for _, term := range terms {
+		if value, ok := strings.CutPrefix(term, label+"="); ok {
+			return value
+		}
+	}
+	return ""
 }
 
 func (w Workload) isBehind(service string) bool {
@@ -51,7 +63,7 @@ func (w Workload) isBehind(service string) bool {
 
 // suggestName finds the workloads for which a key is probably meant. It returns the evidence, and a fix with their keys.
 func (n Namespace) suggestName(key string) (detail, fix string) {
-	prefix, name := path.Split(key)
+	prefix, name, _ := annotation.SplitKey(key)
 	for _, clue := range []struct {
 		text    string
 		matches func(Workload) bool
@@ -61,6 +73,7 @@ func (n Namespace) suggestName(key string) (detail, fix string) {
 		{"the pods with the fallback name " + name + " have a key for another name", func(w Workload) bool { return slices.Contains(w.Aliases, name) }, true},
 		{"the pods of the Service " + name + " have another name", func(w Workload) bool { return w.isBehind(name) }, false},
 		{"the pods of the workload " + name + " have another name", func(w Workload) bool { return strings.HasSuffix(w.Owner, " "+name) }, false},
+		{"it has the name of a component, with a hyphen for the underscore", func(w Workload) bool { return w.hasComponent(name) }, false},
 		{"other pods have a similar name", func(w Workload) bool {
 			return slices.ContainsFunc(slices.Concat(w.Names, w.Aliases), func(other string) bool { return IsTypo(name, other) })
 		}, false},
@@ -68,7 +81,7 @@ func (n Namespace) suggestName(key string) (detail, fix string) {
 		var keys []string
 		verb := "write "
 		for _, w := range n.Workloads {
-			meant := prefix + cmp.Or(w.Names...)
+			meant := annotation.FormatKey(prefix, w.chooseMeantName(name))
 			_, exists := n.Annotations[meant]
 			if clue.matches(w) && (!exists || clue.outweighsKey || n.Scope == AllWorkloads) {
 				keys = append(keys, meant)
@@ -82,6 +95,20 @@ func (n Namespace) suggestName(key string) (detail, fix string) {
 		}
 	}
 	return "", ""
+}
+
+// hasComponent reports whether a DNS label is the name of the workload's component, apart from the separator.
+func (w Workload) hasComponent(label string) bool {
+	components, _ := annotation.SplitNames(w.Names)
+	return slices.ContainsFunc(components, func(name string) bool { return authority.ToLabel(name) == label })
+}
+
+// chooseMeantName returns the workload's name for a key with a wrong name. A typo of a shared name is meant for all components.
+func (w Workload) chooseMeantName(wrong string) string {
+	if i := slices.IndexFunc(w.Names, func(name string) bool { return IsTypo(wrong, name) }); i >= 0 {
+		return w.Names[i]
+	}
+	return cmp.Or(w.Names...)
 }
 
 // IsTypo reports whether one slip of a finger turns a name into another: a character is added, omitted or replaced, or two

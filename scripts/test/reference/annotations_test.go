@@ -22,6 +22,8 @@ func renderAnnotations(t *testing.T, page string) string {
 		name := row.Key
 		if name == annotation.KeyMetadataPrefix {
 			name += "<key>"
+		} else if strings.HasPrefix(name, "component.") {
+			name += "<name>_<component>"
 		} else if strings.HasSuffix(name, "/") {
 			name += "<service>"
 		}

@@ -31,10 +31,13 @@ spec:
     expression: "'inbound.aether.io/strict'"
   - name: ruleKey
     expression: >-
-      r'^(inbound\.aether\.io/(allow|dry-run)|(allow|dry-run)\.inbound\.aether\.io/[a-z0-9]([a-z0-9-]*[a-z0-9])?)$'
+      r'^(inbound\.aether\.io/(allow|dry-run)|((allow|dry-run)\.inbound\.aether\.io/|' +
+      r'component\.(allow|dry-run)\.aether\.io/[a-z0-9]([a-z0-9-]*[a-z0-9])?_)[a-z0-9]([a-z0-9-]*[a-z0-9])?)$'
+  - name: accessKey
+    expression: r'((^|\.)inbound|^component\.(allow|dry-run))\.aether\.io/'
   - name: changed
     expression: >-
-      variables.new.filter(key, key.lowerAscii().matches(r'(^|\.)inbound\.aether\.io/') &&
+      variables.new.filter(key, key.lowerAscii().matches(variables.accessKey) &&
       !(key in variables.old && variables.old[key] == variables.new[key]))
   # These keys are rejected without a loop over their entries.
   - name: farTooLong
@@ -98,7 +101,7 @@ spec:
       key == variables.strict && annotations[key].trim().lowerAscii() != 'false'))
   - name: unknownKeys
     expression: >-
-      variables.new.filter(key, key.lowerAscii().matches(r'(^|\.)inbound\.aether\.io/') &&
+      variables.new.filter(key, key.lowerAscii().matches(variables.accessKey) &&
       key != variables.strict && !key.matches(variables.ruleKey) &&
       variables.hasKnownKey[0] && (key in variables.changed || !variables.hasKnownKey[1]))
   validations:
@@ -132,7 +135,9 @@ spec:
   - expression: variables.unknownKeys.size() == 0
     messageExpression: >-
       variables.unknownKeys[0] + ': unknown key; ' + (variables.unknownKeys[0].matches(r'^(allow|dry-run)\.inbound\.aether\.io/') ?
-      'write the name in lowercase, with a hyphen for each "." or "_"' : 'remove it, or correct its spelling')
+      'write the name in lowercase, with a hyphen for each "." or "_"; the key for a component is like component.' +
+      variables.unknownKeys[0].split('.')[0] + '.aether.io/NAME_COMPONENT' : variables.unknownKeys[0].startsWith('component.') ?
+      'write the name that `kubectl portolan access` lists, such as seaweedfs_master' : 'remove it, or correct its spelling')
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
@@ -165,7 +170,7 @@ spec:
   - name: keys
     expression: >-
       object.metadata.?annotations.orValue({}).filter(key,
-      key.matches(r'^(inbound\.aether\.io/allow$|allow\.inbound\.aether\.io/)') &&
+      key.matches(r'^(inbound\.aether\.io/allow$|(allow\.inbound|component\.allow)\.aether\.io/)') &&
       object.metadata.annotations[key].matches(r'(?i)[=,\s](mesh|ns/|spiffe:|/)')) +
       ['inbound.aether.io/strict'].filter(key, [object.metadata.?annotations[?key], object.metadata.?labels[?key]].exists(value,
       value.orValue('').trim().lowerAscii() == 'true'))

@@ -45,13 +45,16 @@ spec:
       'capture.aether.io/exclude-outbound-ip-ranges': 'the pod template',
       'inbound.aether.io/allow': 'the pod template or the Namespace',
       'allow.inbound.aether.io/': 'the Namespace',
+      'component.allow.aether.io/': 'the Namespace',
       'inbound.aether.io/dry-run': 'the pod template or the Namespace',
       'dry-run.inbound.aether.io/': 'the Namespace',
+      'component.dry-run.aether.io/': 'the Namespace',
       'endpoint.aether.io/load-balancing': 'the Service or the pod template',
       'endpoint.aether.io/slow-start': 'the Service or the pod template',
       'endpoint.aether.io/eject-after': 'the Service or the pod template',
       'endpoint.aether.io/rate-limit': 'the pod template',
       'rate-limit.endpoint.aether.io/': 'the Namespace',
+      'component.rate-limit.aether.io/': 'the Namespace',
       'endpoint.aether.io/fault': 'the pod template',
       'config.aether.io/http-ports': 'the Namespace',
       'endpoint.aether.io/failover': 'the Service'}
@@ -82,12 +85,12 @@ spec:
   - name: nulls
     expression: >-
       [object, oldObject].map(o, o == null ? [] : o.metadata.?annotations[?'kubectl.kubernetes.io/last-applied-configuration'].orValue('')
-      .findAll(r'"(aether\.io/(managed|services)|([a-z-]+\.)?(endpoint|inbound|config|capture)\.aether\.io/[\w.-]+)":null', 64))
+      .findAll(r'"(aether\.io/(managed|services)|(component\.[a-z-]+|([a-z-]+\.)?(endpoint|inbound|config|capture))\.aether\.io/[\w.-]+)":null', 64))
   - name: addedNulls
     expression: variables.nulls[0].filter(text, !(text in variables.nulls[1]))
   - name: lists
     expression: >-
-      variables.changed[1].filter(list, variables.kind == 'Namespace' ? list.key.startsWith('rate-limit.endpoint.aether.io/') :
+      variables.changed[1].filter(list, variables.kind == 'Namespace' ? list.key.matches(r'^(rate-limit\.endpoint|component\.rate-limit)\.aether\.io/') :
       variables.kind == 'Service' ? list.key.matches(r'^endpoint\.aether\.io/(load-balancing|slow-start|eject-after|failover)$') :
       list.key.matches(r'^endpoint\.aether\.io/(load-balancing|slow-start|eject-after|rate-limit|fault)$'))
   - name: emptyLists

@@ -22,6 +22,8 @@ type PodName struct {
 	Key    KeyResult `json:"key"`
 }
 
+func (n PodName) formatKey() string { return annotation.FormatKey(annotation.KeyAllowPrefix, n.Name) }
+
 // KeyResult is what became of the key for one of a pod's names.
 type KeyResult string
 
@@ -44,11 +46,11 @@ func (c KeyChoice) print(w io.Writer, title string) {
 	switch {
 	case len(c.Names) == 0:
 	case winner < 0:
-		fmt.Fprintf(w, "  %s: %s%s is not set (the name is from the pods' %s)\n", title, annotation.KeyAllowPrefix, c.Names[0].Name, c.Names[0].Source)
+		fmt.Fprintf(w, "  %s: %s is not set (the name is from the pods' %s)\n", title, c.Names[0].formatKey(), c.Names[0].Source)
 	case len(c.Names) == 1:
-		fmt.Fprintf(w, "  %s: %s%s applies (the name is from the pods' %s)\n", title, annotation.KeyAllowPrefix, c.Names[0].Name, c.Names[0].Source)
+		fmt.Fprintf(w, "  %s: %s applies (the name is from the pods' %s)\n", title, c.Names[0].formatKey(), c.Names[0].Source)
 	default:
-		fmt.Fprintf(w, "  %s: %s%s applies, because %[3]s is the first of the pods' names that has a key\n", title, annotation.KeyAllowPrefix, c.Names[winner].Name)
+		fmt.Fprintf(w, "  %s: %s applies, because %s is the first of the pods' names that has a key\n", title, c.Names[winner].formatKey(), c.Names[winner].Name)
 		for i, n := range c.Names {
 			fmt.Fprintf(w, "    %d. %s (%s): %s\n", i+1, n.Name, n.Source, n.Key.describe(i == winner))
 		}

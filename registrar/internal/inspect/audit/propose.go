@@ -99,7 +99,7 @@ func (d *draft) addCommand(kubectlFlags []string) {
 	switch {
 	case d.rule == nil || !hasPassed && !hasCallers(d.rule):
 		return
-	case !authority.ValidLabel(d.Namespace) || !authority.ValidLabel(d.Service):
+	case !authority.ValidLabel(d.Namespace) || !annotation.ValidName(d.Service):
 		d.addProblem("%.100q cannot be part of a Namespace's key; write %s on the pods", d.service.String(), annotation.KeyAllow)
 		return
 	}
@@ -110,11 +110,11 @@ func (d *draft) addCommand(kubectlFlags []string) {
 			d.ClosedPorts = append(d.ClosedPorts, p.Number)
 		}
 	}
-	d.Key, d.Value = annotation.KeyAllowPrefix+d.Service, d.rule.String()
+	d.Key, d.Value = annotation.FormatKey(annotation.KeyAllowPrefix, d.Service), d.rule.String()
 	formatCommand := func(key string) string {
 		return setting.JoinForShell(slices.Concat([]string{"kubectl"}, kubectlFlags, []string{"annotate", "namespace", d.Namespace, "--overwrite", key + "=" + d.Value}))
 	}
-	d.Command, d.DryRunCommand = formatCommand(d.Key), formatCommand(annotation.KeyDryRunPrefix+d.Service)
+	d.Command, d.DryRunCommand = formatCommand(d.Key), formatCommand(annotation.FormatKey(annotation.KeyDryRunPrefix, d.Service))
 }
 
 // warnOfIdlePeers names the peers that the rule locks out of an exported port. A peer that only fails over makes no calls

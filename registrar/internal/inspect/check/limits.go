@@ -50,7 +50,7 @@ func checkLimits(f NodeFacts) *Result {
 			if !l.DryRun && p.Access.Rule.Find(l.Port).Callers.AllowsSomePlaintext() {
 				out.Warnings = append(out.Warnings, Finding{
 					Cause: fmt.Sprintf("%s port %d admits plaintext, which bypasses its rate limit", p.formatService(), l.Port),
-					Fix:   fmt.Sprintf("unless that is intended, admit only callers in the mesh, as with \"%d=mesh\" in %s", l.Port, annotation.KeyAllowPrefix+p.ReportedName()),
+					Fix:   fmt.Sprintf("unless that is intended, admit only callers in the mesh, as with \"%d=mesh\" in %s", l.Port, annotation.FormatKey(annotation.KeyAllowPrefix, p.ReportedName())),
 				})
 			}
 			p.checkRawTCP(l.Port, "rate limit", &out)

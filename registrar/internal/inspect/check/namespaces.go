@@ -49,7 +49,7 @@ type KeyUse struct {
 	Namespace string `json:"namespace"`
 	Key       string `json:"key"`
 	Pods      int    `json:"pods"`
-	// Names are the current names of these pods, if the key is for one service.
+	// Names are the main names of these pods, if the key is for one service.
 	Names []string `json:"names,omitempty"`
 	// Undeclared are the key's ports that none of these pods has.
 	Undeclared []uint16 `json:"undeclared,omitempty"`
@@ -73,7 +73,7 @@ func checkNamespaceRules(node NodeFacts) *Result {
 		}
 		for _, key := range parsed.Unknown {
 			if len(parsed.Errors) == 0 { // a key with the prefix is a rule that matches no pod
-				out.add(strings.HasPrefix(key, annotation.KeyAllowPrefix), newFinding(namespace, admission.UnknownNamespaceKey(key)))
+				out.add(annotation.HasAllowPrefix(key), newFinding(namespace, admission.UnknownNamespaceKey(key)))
 			}
 		}
 		for _, key := range slices.Sorted(maps.Keys(parsed.Rules)) {
@@ -104,15 +104,19 @@ func checkNamespaceRules(node NodeFacts) *Result {
 // checkNames adds a note if a mesh pod's rule comes from the key of an alias, which may have been meant for another
 // workload. It warns if the pod has no key although its name suggests that it replaces pods that have one.
 func (p NamespacePod) checkNames(keys map[string]string, out *Result) {
-	hasKey := func(name string) bool { _, ok := keys[annotation.KeyAllowPrefix+name]; return ok }
-	if len(p.Names) == 0 || slices.ContainsFunc(p.Names, hasKey) {
+	hasKey := func(name string) bool {
+		_, ok := keys[annotation.FormatKey(annotation.KeyAllowPrefix, name)]
+		return ok
+	}
+	components, names := annotation.SplitNames(p.Names)
+	if len(names) == 0 || slices.ContainsFunc(names, hasKey) {
 		return
 	}
-	name := p.Names[0]
+	name := names[0]
 	if i := slices.IndexFunc(p.Aliases, hasKey); i >= 0 {
 		out.addNoteOnce(status.Note{Text: fmt.Sprintf("%s: %s applies to the pods named %s, through their labels, annotations or ServiceAccount",
 			p.Namespace, annotation.KeyAllowPrefix+p.Aliases[i], name)})
-	} else if original, ok := strings.CutSuffix(name, model.PrimarySuffix); ok && hasKey(original) {
+	} else if original, ok := strings.CutSuffix(name, model.PrimarySuffix); ok && hasKey(original) && !slices.ContainsFunc(components, hasKey) {
 		f := Finding{Cause: fmt.Sprintf("%s: %s does not apply to the pods named %s", p.Namespace, annotation.KeyAllowPrefix+original, name), Fix: "add " + annotation.KeyAllowPrefix + name}
 		if !slices.Contains(out.Warnings, f) {
 			out.Warnings = append(out.Warnings, f)
@@ -143,8 +147,9 @@ func (f NamespaceFacts) matchKey(namespace, key string, now time.Time) KeyUse {
 	for _, p := range f.Pods {
 		if p.Namespace == namespace && p.Outside.IsZero() && p.toAccessSource(f.Keys[namespace]).Selects(key) {
 			use.Pods++
-			if annotation.IsForOneService(key) && !slices.Contains(use.Names, p.Names[0]) {
-				use.Names = append(use.Names, p.Names[0])
+			// The key for a shared name is meant for all its components.
+			if _, names := annotation.SplitNames(p.Names); annotation.IsForOneService(key) && !slices.Contains(use.Names, names[0]) {
+				use.Names = append(use.Names, names[0])
 			}
 			k.Workloads = append(k.Workloads, setting.Workload{
 				Ports: p.Ports, Forwards: p.Forwards, MayServeOthers: p.MayServeOthers,

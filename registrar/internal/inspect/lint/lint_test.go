@@ -105,6 +105,9 @@ func TestCommentInList(t *testing.T) {
 		if strings.HasSuffix(key, "/") {
 			key += "db"
 		}
+		if strings.HasPrefix(key, "component.") {
+			key += "_master"
+		}
 		for kind, at := range map[string]annotation.Place{"Pod": annotation.PodAnnotation, "Namespace": annotation.NamespaceAnnotation, "Service": annotation.ServiceAnnotation} {
 			if !row.IsList() || row.Places&at == 0 {
 				continue

@@ -22,9 +22,14 @@ func DescribeAccess(pod model.Pod, w model.Workload) annotation.AccessSource {
 	if aliases == nil {
 		aliases = ListAliases(w, pod.Service.Name)
 	}
+	components := pod.Components
+	if components == nil {
+		components = w.Components
+	}
+	names := slices.Concat(components, []string{pod.Services.Name, pod.Service.Name})
 	return annotation.AccessSource{
 		Pod: w.Annotations, Namespace: w.NamespaceAccess, Aliases: aliases,
-		Names: slices.DeleteFunc([]string{pod.Services.Name, pod.Service.Name}, func(name string) bool { return name == "" }),
+		Names: slices.DeleteFunc(names, func(name string) bool { return name == "" }),
 		Ports: slices.Concat(w.ContainerPorts, listNumbers(pod.Ports), listNumbers(listed.Ports)),
 	}
 }
@@ -33,9 +38,34 @@ func DescribeAccess(pod model.Pod, w model.Workload) annotation.AccessSource {
 func PredictPod(w model.Workload) model.Pod {
 	cfg, _ := annotation.Parse(w.Annotations) // an invalid pod does not join, whatever its rule is
 	if named, _ := decideMembership(cfg, &w); !named && (w.Services.Asks || isDeniedMeshName(w)) {
-		return model.Pod{Service: model.ServiceKey{Name: chooseDisplayName(cmp.Or(w.AppNames...), w.Account)}}
+		return model.Pod{
+			Service:  model.ServiceKey{Name: chooseDisplayName(cmp.Or(w.AppNames...), w.Account)},
+			Services: model.PodServices{Reported: cmp.Or(w.Components...)},
+		}
 	}
 	return model.Pod{Service: model.ServiceKey{Name: cmp.Or(cfg.Service, w.Account)}, Ports: cfg.Ports}
+}
+
+// ListComponents returns the value of model.Pod.Components, which is never nil.
+func ListComponents(w model.Workload) []string { return append([]string{}, w.Components...) }
+
+// KeepNames gives a running pod's new configuration the names that it has stored.
+func KeepNames(pod *model.Pod, stored model.Pod) {
+	if stored.Aliases != nil {
+		pod.Aliases = stored.Aliases
+	}
+	if stored.Components != nil {
+		pod.Components = stored.Components
+	}
+}
+
+// ChooseReported returns the value of model.PodServices.Reported. A pod with a mesh hostname has the name of that service, under
+// which the calls to its hostname count.
+func ChooseReported(pod model.Pod) string {
+	if !pod.Unnamed {
+		return ""
+	}
+	return cmp.Or(pod.Components...)
 }
 
 // ListAliases returns every name that a pod could have besides its current name, the most specific first. The

@@ -30,7 +30,9 @@ func (r Rules) buildPod(req *cniv1.AddRequest, cfg annotation.Config, w *model.W
 	}
 	uid, account, fallback, what := args[cniv1.ArgUID], "", args[cniv1.ArgName], "name"
 	runtimeUID, hostname, aliases := uid, "", []string(nil)
+	var components []string
 	if w != nil {
+		components = ListComponents(*w)
 		uid, account, fallback, what = w.ObjectUID, w.Account, w.Account, "ServiceAccount"
 		runtimeUID, hostname, aliases = w.UID, w.Hostname, ListAliases(*w, cmp.Or(cfg.Service, fallback))
 	}
@@ -57,6 +59,7 @@ func (r Rules) buildPod(req *cniv1.AddRequest, cfg annotation.Config, w *model.W
 		RuntimeUID:     runtimeUID,
 		Service:        model.ServiceKey{Namespace: namespace, Name: service},
 		Aliases:        aliases,
+		Components:     components,
 		Hostname:       hostname,
 		Identity:       model.Identity{TrustDomain: r.TrustDomain, Namespace: namespace, Account: cmp.Or(account, service)}, // in standalone mode the account is the service
 		Default:        cfg.Default,
@@ -140,9 +143,7 @@ func (r Rules) buildNamedPod(given model.Pod, cfg annotation.Config, w model.Wor
 	// The existing listeners contain the name, and Envoy would close their connections after a change.
 	pod.Services = given.Services
 	pod.Services.PortsListed = ListsPorts(w.Annotations)
-	if given.Aliases != nil {
-		pod.Aliases = given.Aliases
-	}
+	KeepNames(&pod, given)
 	// The new name may select another rule. The old rule must not apply to callers of that name.
 	_, err = ResolveAccess(pod, w)
 	return pod, err

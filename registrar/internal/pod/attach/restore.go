@@ -31,6 +31,7 @@ func (m *Manager) Restore(ctx context.Context) error {
 	}
 	m.replayDeleted(ctx)
 	m.changeTrustDomain()
+	m.nameStoredPods(ctx)
 	m.recoverFromNotes(ctx)
 	pods := m.Pods()
 	var void []model.AttachmentKey

@@ -37,6 +37,7 @@ var validValues = map[string]string{
 	annotation.KeyLoadBalancing: "least-request", annotation.KeySlowStart: "30s", annotation.KeyExcludeRanges: "192.0.2.7",
 	annotation.KeyRateLimit: "8080=50", annotation.KeyRateLimitPrefix: "8080=50", annotation.KeyFault: "8080 from=mesh abort=503 until=2099-01-01T00:00:00Z",
 	annotation.KeyAllow: "8080=mesh", annotation.KeyDryRun: "8080=mesh", annotation.KeyAllowPrefix: "8080=mesh", annotation.KeyDryRunPrefix: "8080=mesh",
+	annotation.KeyComponentAllowPrefix: "8080=mesh", annotation.KeyComponentDryRunPrefix: "8080=mesh", annotation.KeyComponentRateLimitPrefix: "8080=50",
 }
 
 // With any key in any place, either both lint and check report a mistake, or neither does. Their severities may differ.
@@ -47,6 +48,9 @@ func TestLintAndCheckAgree(t *testing.T) {
 		key, valid := row.Key, cmp.Or(validValues[row.Key], "5")
 		if strings.HasSuffix(key, "/") {
 			key += "web"
+		}
+		if strings.HasPrefix(key, "component.") {
+			key += "_api"
 		}
 		for place := range newShop().listPlaces() {
 			// The check of faults needs Envoy.
@@ -102,7 +106,7 @@ func newShop() shop {
 	s.deployment.Spec.Template = corev1.PodTemplateSpec{ObjectMeta: newMetadata("", ""), Spec: corev1.PodSpec{
 		ServiceAccountName: "web", Containers: []corev1.Container{{Name: "web", Ports: []corev1.ContainerPort{{ContainerPort: 8080}}}},
 	}}
-	s.deployment.Spec.Template.Labels["app"] = "web"
+	s.deployment.Spec.Template.Labels = map[string]string{"app": "web", "app.kubernetes.io/name": "web", "app.kubernetes.io/component": "api"}
 	s.service.Spec = corev1.ServiceSpec{
 		ClusterIP: "192.0.2.9", ClusterIPs: []string{"192.0.2.9"}, Selector: map[string]string{"app": "web"},
 		Ports: []corev1.ServicePort{{Name: "http", Protocol: corev1.ProtocolTCP, Port: 80, TargetPort: intstr.FromInt32(8080)}},

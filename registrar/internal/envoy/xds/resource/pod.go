@@ -58,7 +58,7 @@ type Pod struct {
 	VIPRanges []netip.Prefix
 	// UID is the pod UID in the pod's record. Callers of a Kubernetes Service put it into the SNI. It may be empty.
 	UID string
-	// ServicesName is the pod's name in the metrics of ServiceListeners, a DNS label.
+	// ServicesName is the pod's name in the metrics of ServiceListeners; see annotation.ValidName.
 	ServicesName string
 	// ListedHTTP are the ports that the pod's annotation lists as HTTP, or that have request entries or a rate limit. ServiceListeners
 	// treat every connection to them as HTTP, so that no caller can forge x-forwarded-client-cert by asking for raw TCP.

@@ -16,7 +16,7 @@ func ExplainKeys(source annotation.AccessSource, w model.Workload) audit.KeyChoi
 		if slices.ContainsFunc(names, func(n audit.PodName) bool { return n.Name == name }) {
 			continue
 		}
-		key, result := annotation.KeyAllowPrefix+name, audit.KeyLimited
+		key, result := annotation.FormatKey(annotation.KeyAllowPrefix, name), audit.KeyLimited
 		switch _, isSet := source.Namespace[key]; {
 		case !isSet:
 			result = audit.KeyNotSet
@@ -38,6 +38,8 @@ func ExplainKeys(source annotation.AccessSource, w model.Workload) audit.KeyChoi
 func findNameSource(name string, w model.Workload) string {
 	matches := func(value string) bool { return authority.ToLabel(value) == name }
 	switch {
+	case slices.Contains(w.Components, name):
+		return "labels app.kubernetes.io/name and app.kubernetes.io/component"
 	case matches(w.Annotations[annotation.KeyService]):
 		return "annotation " + annotation.KeyService
 	case w.HasNameLabel && matches(w.AppNames[0]):

@@ -33,7 +33,7 @@ func EstimateClaims(pod model.Pod, exports []resource.Export) (claims []Claim) {
 		Identity: pod.Identity, Ports: pod.Ports, Exports: exports, DryRun: pod.Access.DryRun, Limits: pod.Access.Limits, Faults: pod.Access.Faults,
 	}
 	if s := pod.Services; s.HasListeners() {
-		chains.ServicesName, chains.Marked, chains.OnlyMarked = s.Name, s.Marked, s.OnlyMarked
+		chains.ServicesName, chains.Marked, chains.OnlyMarked = s.ReportedName(), s.Marked, s.OnlyMarked
 	}
 	enforced := removeDryRuns(chains)
 	for _, a := range []resource.Audience{resource.OwnMesh, resource.Peers} {
