@@ -67,6 +67,8 @@ type EndpointSlice struct {
 	Key SliceKey
 	// Service is the name of a Service in the slice's namespace.
 	Service string
+	// Headless is set if the slice has the label by which kube-proxy ignores it. A slice that a user has written may lack it.
+	Headless bool `json:",omitempty"`
 	// Ports are the TCP target ports.
 	Ports     []ServicePort   `json:",omitempty"`
 	Endpoints []SliceEndpoint `json:",omitempty"`

@@ -102,6 +102,9 @@ func (s *Service) buildSlice(family corev1.IPFamily, pods []Endpoint) *discovery
 		Labels:      map[string]string{discoveryv1.LabelServiceName: s.Object.Name},
 		AddressType: discoveryv1.AddressType(family),
 	}
+	if s.Object.Spec.ClusterIP == corev1.ClusterIPNone {
+		slice.Labels[corev1.IsHeadlessService] = ""
+	}
 	for _, p := range s.Object.Spec.Ports {
 		slice.Ports = append(slice.Ports, discoveryv1.EndpointPort{Name: &p.Name, Protocol: &p.Protocol, Port: &p.TargetPort.IntVal, AppProtocol: p.AppProtocol})
 	}

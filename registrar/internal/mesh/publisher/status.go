@@ -39,9 +39,13 @@ func (p *Publisher) Route(key model.ServiceKey, number uint16) (c projection.Clu
 	return p.engine.Cluster(c.Name)
 }
 
-// FindHTTPPort returns the HTTP port that is reached at a service's VIP or at a ClusterIP, or false if there is none.
+// FindHTTPPort returns the HTTP port that is reached at a service's VIP, a ClusterIP or a pod IP, or false if there is none.
 func (p *Publisher) FindHTTPPort(at netip.AddrPort) (model.ServiceKey, port.Port, bool) {
-	if found, ok := p.kube.LookupAddress(at.Addr()); ok && found.Service != nil {
+	found, _ := p.kube.LookupAddress(at.Addr())
+	if pt, _ := found.FindPort(at.Port()); pt.IsHTTP() {
+		return pt.Service, port.Port{Number: pt.Number, Protocol: pt.Protocol}, true
+	}
+	if found.Service != nil {
 		for _, pt := range found.Service.Ports {
 			if pt.Number == at.Port() && pt.Protocol.Class() == port.ClassHTTP {
 				return found.Service.Key, port.Port{Number: pt.Number, Protocol: pt.Protocol}, true

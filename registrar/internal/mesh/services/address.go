@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"net/netip"
 	"slices"
+	"unique"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
@@ -18,8 +19,10 @@ type address struct {
 	listings []listing
 	// reported are the address's entries in the destination map, as of the last TakeChanges.
 	reported []entry
-	// namespace is the namespace for which they count.
-	namespace string
+	// namespace is the namespace for which they count, unless there are none. A handle is half the size of a string.
+	namespace unique.Handle[string]
+	// called is nil unless a port of the address has been HTTP.
+	called *calledPod
 }
 
 // listing is an endpoint and the slice that contains it.
@@ -39,7 +42,7 @@ func (e *Engine) ensureAddress(ip netip.Addr) *address {
 
 // releaseAddress forgets an address to which nothing refers.
 func (e *Engine) releaseAddress(ip netip.Addr, a *address) {
-	if len(a.services)+len(a.records)+len(a.listings)+len(a.reported) == 0 {
+	if len(a.services)+len(a.records)+len(a.listings)+len(a.reported) == 0 && a.called == nil {
 		delete(e.addresses, ip)
 	}
 }
@@ -92,20 +95,28 @@ func (e *Engine) joinListings(a *address) {
 
 func (e *Engine) setMeshed(l listing, meshed bool) {
 	l.Meshed, l.Unconfirmed = meshed, false
-	e.touchWithheld(l.Address, e.addresses[l.Address])
+	e.touchListed(l.Address, e.addresses[l.Address])
 	if e.slices[l.slice.Key] == l.slice { // otherwise replaceSlice follows
 		e.unsavedSlices[l.slice.Key] = struct{}{}
 		e.touchService(serviceOf(l.slice))
 	}
 }
 
-// TargetPorts returns the sorted TCP target ports of the slices that list one of the addresses.
+// TargetPorts returns the sorted TCP target ports of the slices that list one of the addresses. A headless Service often has a port
+// only because DNS needs one, so its ports count only if they are HTTP.
 func (e *Engine) TargetPorts(ips []netip.Addr) []uint16 {
 	var out []uint16
 	for _, ip := range ips {
 		if a := e.addresses[ip]; a != nil {
 			for _, l := range a.listings {
 				for _, p := range l.slice.Ports {
+					if !l.slice.Headless {
+						out = append(out, p.Number)
+					}
+				}
+			}
+			for _, p := range e.listPodPorts(a) {
+				if p.IsHTTP() {
 					out = append(out, p.Number)
 				}
 			}
@@ -124,10 +135,20 @@ func (e *Engine) ListForwards(ips []netip.Addr) (out []model.Forward) {
 			}
 		}
 	}
-	slices.SortFunc(out, func(a, b model.Forward) int {
-		return cmp.Or(cmp.Compare(a.Service, b.Service), cmp.Compare(a.Number, b.Number), cmp.Compare(a.Target, b.Target))
-	})
+	slices.SortFunc(out, compareForwards)
 	return out
+}
+
+func compareForwards(a, b model.Forward) int {
+	return cmp.Or(cmp.Compare(a.Service, b.Service), cmp.Compare(a.Number, b.Number), cmp.Compare(a.Target, b.Target))
+}
+
+// FindPodNamespace returns the namespace of the mesh pod at an address, or "".
+func (e *Engine) FindPodNamespace(ip netip.Addr) string {
+	if a := e.addresses[ip]; a != nil && len(a.services) == 0 && len(a.records) > 0 {
+		return a.records[0].pod.Namespace
+	}
+	return ""
 }
 
 // appendForwards adds the ports that a slice resolves, unless forwards has them. s is nil until the Service arrives.
@@ -135,11 +156,9 @@ func appendForwards(forwards []model.Forward, s *model.KubeService, slice *model
 	if s == nil {
 		return forwards
 	}
-	for _, p := range s.Ports {
-		for _, target := range slice.Ports {
-			if f := (model.Forward{ServicePort: p, Service: s.Key.Name, Target: target.Number}); target.Name == p.Name && !slices.Contains(forwards, f) {
-				forwards = append(forwards, f)
-			}
+	for _, f := range listSliceForwards(s, slice) {
+		if !slices.Contains(forwards, f) {
+			forwards = append(forwards, f)
 		}
 	}
 	return forwards

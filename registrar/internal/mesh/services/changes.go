@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"net/netip"
 	"slices"
+	"unique"
 
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -13,6 +14,10 @@ import (
 type Changes struct {
 	// Ports are the ports for which Backends or BackendsOf may return something new, sorted by address.
 	Ports []Port
+	// PodPorts are the ports for which PodBackends may return something new, in any order.
+	PodPorts []netip.AddrPort
+	// Headless are the sorted headless Services with routes whose members, or their PodPorts, may have changed.
+	Headless []model.ServiceKey
 	// Destinations are the changed entries of the destination map. A deleted entry is model.NotCaptured.
 	Destinations map[netip.AddrPort]model.Destination
 	// New are the new ports of Services, captured or not. With port 0, it also has the newly captured addresses of the pods that
@@ -36,7 +41,7 @@ type entry struct {
 
 // TakeChanges returns the changes since the last call.
 func (e *Engine) TakeChanges() Changes {
-	if len(e.dirty) == 0 {
+	if len(e.dirty)+len(e.changedHeadless) == 0 {
 		return Changes{}
 	}
 	out := Changes{Ports: e.formerPorts, New: e.newPorts, Destinations: map[netip.AddrPort]model.Destination{}}
@@ -47,31 +52,44 @@ func (e *Engine) TakeChanges() Changes {
 			out.Ports = appendPorts(out.Ports, ip, s)
 		}
 		var entries []entry
-		e.destinations.Add(a.namespace, -len(a.reported))
+		var namespace string
+		e.noteDeparture(ip, a)
 		// A Service takes precedence, so that a record cannot capture a ClusterIP.
 		if s := a.findService(); s != nil {
-			entries, a.namespace = e.listServiceEntries(ip, s), s.Key.Namespace
+			entries, namespace = e.listServiceEntries(ip, s), s.Key.Namespace
 			for _, slice := range e.slicesOf[s.Key] {
 				out.Endpoints += len(slice.Endpoints)
 			}
 		} else if len(a.records) > 0 {
-			entries, a.namespace = listPodEntries(ip, a.records[0]), a.records[0].pod.Namespace
+			entries, namespace = e.listPodEntries(ip, a), a.records[0].pod.Namespace
 			if a.records[0].fromStart && !slices.Contains(a.reported, entries[0]) {
 				out.New = append(out.New, netip.AddrPortFrom(ip, 0))
 			}
 		} else {
-			entries, a.namespace = a.listWithheldEntries()
+			entries, namespace = a.listWithheldEntries()
+		}
+		out.PodPorts = a.appendCalledPorts(out.PodPorts, ip)
+		for _, l := range a.listings {
+			e.touchHeadless(serviceOf(l.slice))
 		}
 		diffEntries(out.Destinations, ip, a.reported, entries)
-		e.destinations.Add(a.namespace, len(entries))
-		a.reported = entries
+		e.setReported(a, entries, namespace)
 		e.releaseAddress(ip, a)
 	}
+	e.takeHeadless(&out)
 	// A cleared map would keep its size, and iterating over it would cost as much as the largest change so far.
 	e.dirty, e.formerPorts, e.newPorts = map[netip.Addr]struct{}{}, nil, nil
 	slices.SortFunc(out.Ports, func(a, b Port) int { return cmp.Or(a.At.Compare(b.At), a.Service.Compare(b.Service)) })
 	out.Ports = slices.Compact(out.Ports)
 	return out
+}
+
+func (e *Engine) setReported(a *address, entries []entry, namespace string) {
+	if len(a.reported) > 0 {
+		e.destinations.Add(a.namespace.Value(), -len(a.reported))
+	}
+	e.destinations.Add(namespace, len(entries))
+	a.reported, a.namespace = entries, unique.Make(namespace)
 }
 
 func compareEntries(a, b entry) int {
@@ -113,14 +131,6 @@ func (e *Engine) listServiceEntries(ip netip.Addr, s *model.KubeService) []entry
 		entries = append(entries, entry{port: p.Number, destination: destination})
 	}
 	slices.SortFunc(entries, compareEntries)
-	return entries
-}
-
-func listPodEntries(ip netip.Addr, r *record) []entry {
-	entries := []entry{{destination: model.ToPod}}
-	for _, n := range r.listClosedPorts(ip) {
-		entries = append(entries, entry{port: n, destination: model.Refused})
-	}
 	return entries
 }
 

@@ -11,13 +11,16 @@ import (
 // It gets no calls until its record arrives, or Confirm says that it has none.
 
 // markUnconfirmed marks the new pods of a slice that is not linked yet. A pod that was listed before its namespace was labeled
-// keeps its calls while it joins.
+// keeps its calls while it joins. So does the pod of a headless Service, whose clients could not call another pod meanwhile.
 func (e *Engine) markUnconfirmed(s *model.EndpointSlice) {
+	if s.Headless {
+		return
+	}
 	for i := range s.Endpoints {
 		ep := &s.Endpoints[i]
 		ep.Unconfirmed = ep.Pod.Name != "" && e.isLabeled(s.Key.Namespace)
 		if a := e.addresses[ep.Address]; a != nil {
-			if known := slices.IndexFunc(a.listings, func(l listing) bool { return l.Pod == ep.Pod }); known >= 0 {
+			if known := slices.IndexFunc(a.listings, func(l listing) bool { return l.Pod == ep.Pod && !l.slice.Headless }); known >= 0 {
 				ep.Unconfirmed = a.listings[known].Unconfirmed
 			}
 			ep.Unconfirmed = ep.Unconfirmed && a.findRecord(ep.Pod) == nil
@@ -44,7 +47,7 @@ func (e *Engine) Relearn(namespaces map[string]bool) {
 		e.touchService(key)
 		for _, slice := range e.slicesOf[key] {
 			for i := range slice.Endpoints {
-				if ep := &slice.Endpoints[i]; !ep.Meshed && ep.Pod.Name != "" {
+				if ep := &slice.Endpoints[i]; !ep.Meshed && ep.Pod.Name != "" && !slice.Headless {
 					ep.Unconfirmed = true
 					e.unconfirmed[ep.Address], e.dirty[ep.Address] = struct{}{}, struct{}{}
 				}
@@ -63,6 +66,7 @@ func mayUseMesh(ep model.SliceEndpoint) bool {
 func (a *address) listWithheldEntries() (entries []entry, namespace string) {
 	for _, l := range a.listings {
 		switch {
+		case l.slice.Headless:
 		case !l.Meshed && !l.Unconfirmed: // a pod outside the mesh may have taken over the address
 			return nil, ""
 		case l.Ready || l.Serving:
@@ -76,8 +80,9 @@ func (a *address) listWithheldEntries() (entries []entry, namespace string) {
 	return slices.Compact(entries), namespace
 }
 
-// touchWithheld makes TakeChanges look at an address whose listings have changed, if they may determine its entries.
-func (e *Engine) touchWithheld(ip netip.Addr, a *address) {
+// touchListed makes TakeChanges look at an address whose listings have changed, if they may determine its entries.
+func (e *Engine) touchListed(ip netip.Addr, a *address) {
+	e.touchMember(ip, a)
 	if len(a.records) == 0 && (len(a.reported) > 0 || slices.ContainsFunc(a.listings, func(l listing) bool { return mayUseMesh(*l.SliceEndpoint) })) {
 		e.dirty[ip] = struct{}{}
 	}

@@ -7,5 +7,5 @@
 // The Engine does no I/O and reads no clock. The cost of a change is proportional to the size of the Services that
 // it affects. The results depend only on the current inputs, except for three things that the Engine remembers and
 // that its caller stores: the pods that have accepted mutual TLS, the identities that each Service has had, and when each
-// endpoint became ready.
+// endpoint became ready. It also remembers, without storing them, the pods that may have HTTP connections; see called.go.
 package services

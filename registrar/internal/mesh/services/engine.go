@@ -58,6 +58,8 @@ type Engine struct {
 	addresses map[netip.Addr]*address
 	// unconfirmed includes the addresses of the endpoints that are Unconfirmed.
 	unconfirmed map[netip.Addr]struct{}
+	// departed holds the addresses whose called pod has left.
+	departed map[netip.Addr]struct{}
 	// routed holds the arguments of SetRouted.
 	routed map[model.ServiceKey][]uint16
 	// failingOver holds the parsed annotation.KeyFailover of the Services that have a valid entry.
@@ -69,6 +71,8 @@ type Engine struct {
 	formerPorts  []Port
 	newPorts     []netip.AddrPort
 	changedSpecs map[model.ServiceKey]struct{}
+	// changedHeadless collects Changes.Headless.
+	changedHeadless map[model.ServiceKey]struct{}
 	// destinations counts the entries that TakeChanges has reported.
 	destinations fairshare.Usage
 
@@ -86,6 +90,8 @@ func New(node, zone string) *Engine {
 		records:         map[string]*record{},
 		addresses:       map[netip.Addr]*address{},
 		unconfirmed:     map[netip.Addr]struct{}{},
+		departed:        map[netip.Addr]struct{}{},
+		changedHeadless: map[model.ServiceKey]struct{}{},
 		routed:          map[model.ServiceKey][]uint16{},
 		failingOver:     map[model.ServiceKey]annotation.PortFailover{},
 		offers:          newPeerOffers(),
@@ -275,7 +281,7 @@ func (e *Engine) linkEndpoints(s *model.EndpointSlice) {
 		a := e.ensureAddress(s.Endpoints[i].Address)
 		a.listings = append(a.listings, listing{slice: s, SliceEndpoint: &s.Endpoints[i]})
 		e.joinListings(a)
-		e.touchWithheld(s.Endpoints[i].Address, a)
+		e.touchListed(s.Endpoints[i].Address, a)
 	}
 }
 
@@ -307,7 +313,7 @@ func (e *Engine) unlinkSlice(s *model.EndpointSlice) {
 	for _, ep := range s.Endpoints {
 		if a := e.addresses[ep.Address]; a != nil { // nil if the slice lists the address twice
 			a.listings = slices.DeleteFunc(a.listings, func(l listing) bool { return l.slice == s })
-			e.touchWithheld(ep.Address, a)
+			e.touchListed(ep.Address, a)
 			e.releaseAddress(ep.Address, a)
 		}
 	}
@@ -325,6 +331,7 @@ func serviceOf(s *model.EndpointSlice) model.ServiceKey {
 
 // touchService makes TakeChanges look at a Service, if it exists.
 func (e *Engine) touchService(key model.ServiceKey) {
+	e.touchHeadless(key)
 	if s := e.services[key]; s != nil {
 		for _, ip := range s.ClusterIPs {
 			e.dirty[ip] = struct{}{}

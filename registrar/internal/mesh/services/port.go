@@ -87,7 +87,7 @@ func (e *Engine) listBackends(s *model.KubeService, at netip.AddrPort) (b Backen
 // resolvePort joins a Service port with the Service's slices and the records.
 func (e *Engine) resolvePort(s *model.KubeService, p model.ServicePort) PortView {
 	out := PortView{Name: p.Name, Number: p.Number, Index: p.Index}
-	out.Protocol, out.Unmarked = e.chooseProtocol(s.Key, p)
+	out.Protocol, out.Unmarked = e.chooseProtocol(s.Key, p, e.slicesOf[s.Key].listTargets(p.Name)...)
 	byPort, _ := s.ParseBalancing()
 	ofService, ofPods := byPort.Find(p.Number), annotation.Balancing{}
 	for _, ip := range s.ClusterIPs {

@@ -197,6 +197,10 @@ func (w *world) rebuild() *Engine {
 
 func (w *world) check() {
 	applyChanges(w.engine, w.destinations, w.backends)
+	for _, d := range w.engine.ListDepartures() {
+		w.engine.ForgetCalled(d.Address)
+	}
+	applyChanges(w.engine, w.destinations, w.backends)
 	fresh, destinations, backends := w.rebuild(), map[netip.AddrPort]model.Destination{}, map[netip.AddrPort]Backends{}
 	applyChanges(fresh, destinations, backends)
 	_, count := w.engine.Count()

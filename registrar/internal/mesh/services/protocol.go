@@ -25,9 +25,9 @@ func (e *Engine) SetHTTPPorts(values map[string]string) {
 }
 
 // chooseProtocol returns the protocol that a Service port, its namespace or its routes declare. An unmarked port is raw
-// TCP, which is safe for every application.
-func (e *Engine) chooseProtocol(key model.ServiceKey, p model.ServicePort) (protocol port.Protocol, unmarked bool) {
-	switch protocol = e.findDeclared(key, p, e.slicesOf[key].listTargets(p.Name)...); {
+// TCP, which is safe for every application. targets are as for FindDeclared.
+func (e *Engine) chooseProtocol(key model.ServiceKey, p model.ServicePort, targets ...uint16) (protocol port.Protocol, unmarked bool) {
+	switch protocol = e.findDeclared(key, p, targets...); {
 	case protocol != port.Unknown:
 		return protocol, false
 	case slices.Contains(e.routed[key], p.Number):

@@ -72,7 +72,7 @@ type View struct {
 	// HasSelector is set if Kubernetes manages the Service's endpoints.
 	HasSelector bool
 	// UnmatchedSelector is Selector if the Service has no endpoints, ready or not. It is empty for a headless Service,
-	// whose endpoints the Engine does not get, and for a Service that is left to the network, which needs none.
+	// and for a Service that is left to the network, which needs none.
 	Selector, UnmatchedSelector string
 	// Labeled is set if the Service's namespace has the label.
 	Labeled bool
@@ -116,6 +116,8 @@ type PortView struct {
 	Failover *Failover
 	// Endpoints has the endpoints of all ClusterIPs, ordered by target.
 	Endpoints []EndpointView
+	// Members replaces Endpoints for a headless Service, and has only its mesh pods.
+	Members []Member
 }
 
 // EndpointView describes one endpoint of a Service port.
@@ -155,6 +157,8 @@ type AddressView struct {
 	Identity string
 	// ClosedPorts are the sorted watched ports on which nothing listens at the address.
 	ClosedPorts []uint16
+	// Ports are the sorted ports that headless Services lead to. All other ports are raw TCP.
+	Ports []PodPort
 }
 
 // Views describes all Services, in key order.
@@ -182,7 +186,7 @@ func (e *Engine) LookupAddress(ip netip.Addr) (AddressView, bool) {
 		return AddressView{Service: new(e.describeService(a.findService()))}, true
 	case a != nil && len(a.records) > 0:
 		r := a.records[0]
-		return AddressView{Pod: r.pod, Identity: r.identity.Value(), ClosedPorts: r.listClosedPorts(ip)}, true
+		return AddressView{Pod: r.pod, Identity: r.identity.Value(), ClosedPorts: r.listClosedPorts(ip), Ports: e.listPodPorts(a)}, true
 	}
 	return AddressView{}, false
 }
@@ -203,6 +207,9 @@ func (e *Engine) describeService(s *model.KubeService) View {
 	}
 	for _, p := range s.Ports {
 		v.Ports = append(v.Ports, e.resolvePort(s, p))
+	}
+	if v.Reason == Headless {
+		e.addMembers(&v)
 	}
 	return v
 }

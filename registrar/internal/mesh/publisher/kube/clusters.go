@@ -35,6 +35,7 @@ type clusterTable struct {
 	slowStart   *slowstart.Schedule
 	replicas    *replicas.Recent
 	budget      *clusterbudget.Budget
+	pods        podClusters
 	// heapLimit is 0 if Envoy has none, or has not connected yet.
 	heapLimit uint64
 	// redirected are the clusters whose refusal has started or ended since the last takeRedirected.
@@ -49,7 +50,7 @@ type clusterTable struct {
 
 // publish renews the resources of changed Service ports if serve is set. When serve becomes set, it also answers the
 // requests that had to wait.
-func (c *clusterTable) publish(changed []services.Port, serve bool) {
+func (c *clusterTable) publish(changed services.Changes, serve bool) {
 	resumed := serve && !c.serving
 	c.serving = serve
 	var names []string
@@ -59,7 +60,10 @@ func (c *clusterTable) publish(changed []services.Port, serve bool) {
 	case !serve:
 		return
 	default:
-		names = c.listChangedNames(changed)
+		names = c.listChangedNames(changed.Ports)
+		for _, at := range changed.PodPorts {
+			names = append(names, slices.DeleteFunc(listClusterNames(at), func(name string) bool { return !c.isNeeded(name) })...)
+		}
 	}
 	c.renew(names)
 }
@@ -153,7 +157,11 @@ func (c *clusterTable) takeDemand(d cache.Demand) cache.Demand {
 		}
 		if name := cache.FindCluster(key.Name); !c.isNeeded(name) {
 			c.replicas.Forget(name)
+			c.pods.set(name, "")
 		}
+	}
+	if len(d.Dropped) > 0 {
+		c.dividePodMemory()
 	}
 	for _, key := range d.Wanted {
 		if isKubeKey(key) {
@@ -191,6 +199,7 @@ func (c *clusterTable) renew(names []string) {
 	for _, name := range slices.Sorted(maps.Keys(withCluster)) {
 		c.renewName(b, name, withCluster[name])
 	}
+	c.dividePodMemory()
 	// Only the tombstones that remain are built. After a restart, Envoy requests every deleted port that it has ever called.
 	for _, name := range c.tombstones {
 		if withCluster[name] {
@@ -211,6 +220,9 @@ func (c *clusterTable) renewName(b *batch.Batch, name string, withCluster bool) 
 		return
 	}
 	p, endpoints, ok := c.lookupPort(name)
+	if !ok {
+		p, endpoints, ok = c.lookupPod(name)
+	}
 	if p.Affinity != nil {
 		p.Affinity.Replicas = c.replicas.Update(name, p.Affinity.Replicas)
 	} else {
@@ -289,6 +301,17 @@ func (c *clusterTable) lookupPort(name string) (resource.KubePort, []services.En
 		p.Peer = &resource.KubePeer{Name: f.Peer, TrustDomain: f.TrustDomain, Identities: f.Identities, SNI: f.Port.SNI, Ingress: f.Port.Endpoints, Frames: f.Port.Frames}
 	}
 	return p, backends.Endpoints, ok
+}
+
+// lookupPod is like lookupPort for a pod's address, and counts the cluster for the pod's namespace.
+func (c *clusterTable) lookupPod(name string) (resource.KubePort, []services.EndpointView, bool) {
+	class, at, _ := resource.ParseKubeCluster(name)
+	b, isRouted, ok := c.engine.PodBackends(at)
+	c.pods.set(name, b.Service.Namespace)
+	return resource.KubePort{
+		Node: c.node, TrustDomain: c.trustDomain, Mode: c.mode, LacksIPv6: c.lacksIPv6, Class: class, At: at,
+		Service: b.Service, Protocol: b.Protocol, Identities: b.Identities, IsPod: true, IsRouted: isRouted,
+	}, b.Endpoints, ok
 }
 
 // weighEndpoints returns a cluster's endpoints with their current weights.

@@ -97,6 +97,7 @@ func (p *Publisher) planWrite(ctx context.Context) func() error {
 	case d.pending == nil:
 		all := p.engine.Destinations()
 		p.clusters.closeRefused(all)
+		p.clusters.omitCrowdedPods(all)
 		d.written, d.pending = true, map[netip.AddrPort]model.Destination{}
 		return func() error { return p.replaceDestinations(all) }
 	case len(d.pending) == 0:
@@ -105,6 +106,7 @@ func (p *Publisher) planWrite(ctx context.Context) func() error {
 	immediate, opened := d.pending, map[netip.AddrPort]model.Destination{}
 	d.pending = map[netip.AddrPort]model.Destination{}
 	p.clusters.closeRefused(immediate)
+	p.clusters.omitCrowdedPods(immediate)
 	var awaited []cache.Key
 	for at, destination := range immediate {
 		keys := p.clusters.listCached(at)

@@ -113,8 +113,8 @@ func TestUncalledPortsAreCheap(t *testing.T) {
 	for i := range ports {
 		ports[i] = services.Port{Service: model.ServiceKey{Namespace: "shop", Name: "pay"}, At: netip.AddrPortFrom(netip.MustParseAddr("10.96.0.1"), uint16(1+i))}
 	}
-	p.clusters.publish(nil, true)
-	if got := testing.AllocsPerRun(1, func() { p.clusters.publish(ports, true) }) / float64(len(ports)); got > 15 {
+	p.clusters.publish(services.Changes{}, true)
+	if got := testing.AllocsPerRun(1, func() { p.clusters.publish(services.Changes{Ports: ports}, true) }) / float64(len(ports)); got > 15 {
 		t.Errorf("%.0f allocations for each port", got)
 	}
 }

@@ -2,6 +2,7 @@ package kube
 
 import (
 	"net/netip"
+	"slices"
 
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
@@ -53,11 +54,17 @@ func (p *Publisher) Service(key model.ServiceKey) (services.View, bool) {
 }
 
 // LookupAddress describes the Service with this ClusterIP, or the pod at this address if it uses the mesh for
-// Services.
+// Services. A pod's port is raw TCP if this node has no room for its cluster.
 func (p *Publisher) LookupAddress(a netip.Addr) (services.AddressView, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.engine.LookupAddress(a)
+	v, ok := p.engine.LookupAddress(a)
+	for i, pt := range v.Ports {
+		if p.clusters.pods.lacksRoom(v.Pod.Namespace, netip.AddrPortFrom(a, pt.Number)) {
+			v.Ports[i].Protocol, v.Ports[i].Routed = port.TCP, false
+		}
+	}
+	return v, ok
 }
 
 // FindBackends is like Backends in services.Engine, but ok is false for a port that is refused for lack of memory.
@@ -87,7 +94,7 @@ func (p *Publisher) FindUpstreams(at netip.AddrPort) (service model.ServiceKey, 
 func (p *Publisher) ListExcesses() []model.Excess {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return append(p.engine.ListExcesses(), p.clusters.budget.ListExcesses()...)
+	return slices.Concat(p.engine.ListExcesses(), p.clusters.budget.ListExcesses(), p.clusters.pods.listExcesses())
 }
 
 // Problem says why Services cannot be watched or the destination map cannot be written. It is empty if both

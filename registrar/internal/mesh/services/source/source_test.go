@@ -138,7 +138,8 @@ func TestWatch(t *testing.T) {
 	}
 	w.createService("pay")
 	first := w.createSlice("pay", "10.1.0.1")
-	w.createSlice("pay", "10.1.0.9", corev1.IsHeadlessService)
+	w.createService("peers")
+	w.createSlice("peers", "10.1.0.9", corev1.IsHeadlessService)
 	stop := w.start()
 	wait.Until(t, "the missing permission is reported", func() bool {
 		err := w.source.Health()
@@ -146,6 +147,7 @@ func TestWatch(t *testing.T) {
 	})
 	w.bindShippedRole("registrar")
 	w.waitForTargets("pay", "10.1.0.1:8080")
+	w.waitForTargets("peers", "10.1.0.9:8080")
 	wait.Until(t, "the source is healthy", func() bool { return w.source.Health() == nil })
 
 	slices := w.admin.DiscoveryV1().EndpointSlices("default")

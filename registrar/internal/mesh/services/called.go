@@ -1,0 +1,179 @@
+package services
+
+import (
+	"maps"
+	"net/netip"
+	"path"
+	"slices"
+
+	"github.com/portolan-mesh/portolan/api/port"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
+)
+
+// A client's HTTP connection ends at its own node's Envoy, so it outlives the pod that the client dialed. The client would never
+// resolve the hostname again, and its requests would reach the next pod with that address. The Engine therefore remembers the pod
+// behind each address with HTTP ports. Once that pod has left, the address has no backends and no HTTP ports until the caller has
+// closed those connections.
+
+// calledPod is a pod to which this node's pods may have HTTP connections.
+type calledPod struct {
+	pod model.PodRef
+	// identity is the SPIFFE ID in the pod's last record, or empty.
+	identity string
+	// ports holds the Service of each port that has been HTTP, or has had a cluster.
+	ports map[uint16]model.ServiceKey
+}
+
+// Departure is an address whose pod has left.
+type Departure struct {
+	Address netip.Addr
+	// Ports may have connections, and IsReused is set if another mesh pod has the address.
+	Ports    []uint16
+	IsReused bool
+}
+
+// RememberStoredPods treats the listed pods of headless Services as called, because one can leave while no registrar runs. Call it
+// after applying a stored snapshot.
+func (e *Engine) RememberStoredPods() {
+	for ip, a := range e.addresses {
+		for _, l := range a.listings {
+			s := e.services[serviceOf(l.slice)]
+			if s != nil && len(s.ClusterIPs) == 0 && l.Pod.Namespace == s.Key.Namespace && (a.called == nil || !l.Terminating) {
+				a.called, e.dirty[ip] = &calledPod{pod: l.Pod, ports: map[uint16]model.ServiceKey{}}, struct{}{}
+			}
+		}
+	}
+}
+
+// rememberCall notes that a port of the pod at an address may get HTTP connections. The address has a record or a called pod.
+func (a *address) rememberCall(number uint16, service model.ServiceKey) {
+	if a.called == nil {
+		a.called = &calledPod{pod: a.records[0].pod, ports: map[uint16]model.ServiceKey{}}
+	}
+	if a.called.ports[number] = service; len(a.records) > 0 {
+		a.called.identity = a.records[0].identity.Value()
+	}
+}
+
+// findCalledListing returns the listing that shows the called pod to be running without a record, because it has left the mesh or
+// has lost its record.
+func (a *address) findCalledListing() (found listing, ok bool) {
+	for _, l := range a.listings {
+		if l.slice.Key.Namespace == a.called.pod.Namespace && isListedPod(a.called.pod, l.Pod) && (!ok || l.Meshed) {
+			found, ok = l, true
+		}
+	}
+	return found, ok && (!found.Meshed || found.Serving && !found.Terminating)
+}
+
+// hasCalledPod reports whether the called pod still has the address.
+func (a *address) hasCalledPod() bool {
+	if len(a.records) > 0 { // either UID can be the short one of a static pod
+		return isListedPod(a.called.pod, a.records[0].pod) || isListedPod(a.records[0].pod, a.called.pod)
+	}
+	_, ok := a.findCalledListing()
+	return ok
+}
+
+// noteDeparture notices that the called pod has left a changed address.
+func (e *Engine) noteDeparture(ip netip.Addr, a *address) {
+	if a.called != nil && !a.hasCalledPod() {
+		e.departed[ip] = struct{}{}
+	}
+}
+
+func (a *address) appendCalledPorts(to []netip.AddrPort, ip netip.Addr) []netip.AddrPort {
+	if a.called != nil {
+		for number := range a.called.ports {
+			to = append(to, netip.AddrPortFrom(ip, number))
+		}
+	}
+	return to
+}
+
+func (e *Engine) hasDeparted(ip netip.Addr) bool {
+	_, ok := e.departed[ip]
+	return ok
+}
+
+// ListDepartures returns the addresses that wait for ForgetCalled, in any order.
+func (e *Engine) ListDepartures() (out []Departure) {
+	for ip := range e.departed {
+		a := e.addresses[ip]
+		out = append(out, Departure{Address: ip, Ports: slices.Collect(maps.Keys(a.called.ports)), IsReused: len(a.records) > 0})
+	}
+	return out
+}
+
+// ForgetCalled ends a departure. Call it once this node's pods have no HTTP connection to the address.
+func (e *Engine) ForgetCalled(ip netip.Addr) {
+	if e.hasDeparted(ip) {
+		delete(e.departed, ip)
+		e.addresses[ip].called, e.dirty[ip] = nil, struct{}{}
+	}
+}
+
+// PodBackends is like Backends for a pod's address, and has that pod as the only endpoint. It covers every port, because open
+// connections outlive a mark. The Engine remembers the port, and reports its changes in Changes.PodPorts.
+func (e *Engine) PodBackends(at netip.AddrPort) (b Backends, isRouted, ok bool) {
+	a := e.addresses[at.Addr()]
+	if a == nil || len(a.services) > 0 || a.called == nil && len(a.records) == 0 {
+		return Backends{}, false, false
+	}
+	if a.called != nil && (e.hasDeparted(at.Addr()) || !a.hasCalledPod()) {
+		a.called.ports[at.Port()] = model.ServiceKey{}
+		return Backends{}, false, false
+	}
+	p, isListed := e.FindPodPort(at)
+	if !isListed {
+		p.Service = a.findFormerService(at.Port())
+	}
+	a.rememberCall(at.Port(), p.Service)
+	ep, identities := EndpointView{Pod: a.called.pod, Target: at, State: MutualTLS}, []string{a.called.identity}
+	if len(a.records) > 0 {
+		ep.Pod = a.records[0].pod
+	} else if l, _ := a.findCalledListing(); !l.Meshed {
+		ep.State, identities = Plaintext, nil
+	} else if a.called.identity == "" {
+		identities = e.listIdentities(serviceOf(l.slice))
+	}
+	return Backends{Service: p.Service, At: at, Protocol: p.Protocol, Identities: identities, Endpoints: []EndpointView{ep}}, p.Routed, true
+}
+
+func (e *Engine) listIdentities(key model.ServiceKey) []string {
+	if s := e.services[key]; s != nil {
+		return s.Identities
+	}
+	return nil
+}
+
+// findFormerService returns the name for the calls on open connections to a port that no headless Service leads to anymore.
+func (a *address) findFormerService(number uint16) model.ServiceKey {
+	if a.called != nil && a.called.ports[number].Name != "" {
+		return a.called.ports[number]
+	}
+	if len(a.records) > 0 {
+		return model.ServiceKey{Namespace: a.records[0].pod.Namespace, Name: path.Base(a.records[0].identity.Value())} // its ServiceAccount
+	}
+	l, _ := a.findCalledListing()
+	return serviceOf(l.slice)
+}
+
+// listPodEntries returns the entries for the address of a mesh pod.
+func (e *Engine) listPodEntries(ip netip.Addr, a *address) []entry {
+	entries, closed := []entry{{destination: model.ToPod}}, a.records[0].listClosedPorts(ip)
+	for _, n := range closed {
+		entries = append(entries, entry{port: n, destination: model.Refused})
+	}
+	if e.hasDeparted(ip) {
+		return entries
+	}
+	for _, p := range e.listPodPorts(a) {
+		if p.IsHTTP() && !slices.Contains(closed, p.Number) && !slices.Contains(port.Uncallable(), p.Number) {
+			a.rememberCall(p.Number, p.Service)
+			entries = append(entries, entry{port: p.Number, destination: model.ToServiceHTTP})
+		}
+	}
+	slices.SortFunc(entries, compareEntries)
+	return entries
+}
