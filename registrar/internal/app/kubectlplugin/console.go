@@ -35,7 +35,7 @@ func newConsoleCommand(s process.Streams, c *kubectl.Cluster) *cobra.Command {
 func newClusterSource(s process.Streams, c *kubectl.Cluster) console.Source {
 	return console.Source{
 		Command: "kubectl portolan",
-		Read:    (&clusterReader{cluster: c}).read,
+		Read:    (&clusterReader{cluster: c, poller: newPoller()}).read,
 		Outside: func(ctx context.Context) ([]model.OutsideReport, error) { return readClusterOutside(ctx, c, "", true) },
 		Check:   func(ctx context.Context) ([]check.Result, error) { return checkCluster(ctx, c) },
 		Explain: func(ctx context.Context, pod, target string, request explain.Request) (explain.Answer, error) {

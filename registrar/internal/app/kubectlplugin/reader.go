@@ -22,6 +22,8 @@ const relistInterval = 30 * time.Second
 type clusterReader struct {
 	cluster *kubectl.Cluster
 	scope   reading.Scope
+	// poller is nil if a round waits for all nodes. It must be replaced together with scope.
+	poller *reading.Poller
 
 	round int
 	nodes []kubectl.Node
@@ -44,8 +46,9 @@ func (r *clusterReader) read(ctx context.Context) ([]reading.Reading, error) {
 		withServices = running[r.round%len(running)].Name
 	}
 	r.round++
-	readings := queryNodesWithProgress(ctx, r.nodes, func(node kubectl.Node) reading.Reading {
-		out := readNode(ctx, r.cluster, node, r.scope, node.Name == withServices)
+	scope := r.scope // a query can outlast its round
+	readings := r.queryNodes(ctx, func(node kubectl.Node) reading.Reading {
+		out := readNode(ctx, r.cluster, node, scope, node.Name == withServices)
 		out.Node = node.Name
 		return out
 	})
@@ -54,6 +57,20 @@ func (r *clusterReader) read(ctx context.Context) ([]reading.Reading, error) {
 	}
 	return readings, nil
 }
+
+func (r *clusterReader) queryNodes(ctx context.Context, ask func(kubectl.Node) reading.Reading) []reading.Reading {
+	nodes := r.nodes
+	if r.poller == nil {
+		return queryNodesWithProgress(ctx, nodes, ask)
+	}
+	var names []string
+	for _, node := range nodes {
+		names = append(names, node.Name)
+	}
+	return r.poller.Read(ctx, names, func(i int) reading.Reading { return ask(nodes[i]) })
+}
+
+func newPoller() *reading.Poller { return &reading.Poller{Limit: maxConcurrentNodes} }
 
 func readNode(ctx context.Context, c *kubectl.Cluster, node kubectl.Node, scope reading.Scope, services bool) reading.Reading {
 	if node.Problem != "" {

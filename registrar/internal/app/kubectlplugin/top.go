@@ -28,8 +28,9 @@ const (
 	defaultTopInterval = 5 * time.Second
 
 	topHelp = "Shows the rate, failures, refusals and latency of calls, as the callers' nodes count them. A call is an HTTP or\n" +
-		"gRPC request, or a raw TCP connection when it closes. \"-\" means that there is nothing to measure, and \"?\" that\n" +
-		"the value is unknown. A second table shows the namespace's calls to other namespaces.\n\n" +
+		"gRPC request, or a raw TCP connection when it closes. \"-\" means that there is nothing to measure, as for the\n" +
+		"requests inside open raw TCP connections, and \"?\" that the value is unknown.\n" +
+		"A second table shows the namespace's calls to other namespaces.\n\n" +
 		"On a terminal, the table refreshes until Ctrl-C and covers up to the last minute. Otherwise, top measures for one\n" +
 		"interval and prints one table.\n\n" +
 		"SERVICE is NAME, NAMESPACE/NAME, a hostname or an address. A WORKLOAD selects the services of its pods.\n" + workloadHelp + "\n\n" +
@@ -200,9 +201,12 @@ func (o *topOptions) read(ctx context.Context, c *kubectl.Cluster, m *top.Monito
 		}
 		scope, isWider := m.WidenScope(o.query, o.reader.scope)
 		if !isWider {
+			if o.watch && o.reader.poller == nil { // only the first reading must be complete, because it resolves the query
+				o.reader.poller = newPoller()
+			}
 			return hasRestarted, nil
 		}
-		*m, o.reader.scope = top.Monitor{}, scope
+		*m, o.reader.scope, o.reader.poller = top.Monitor{}, scope, nil
 	}
 }
 

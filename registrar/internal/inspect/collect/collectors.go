@@ -1,6 +1,6 @@
 package collect
 
-// Collectors has one collector for each diagnostic command. They keep no state, and are safe for concurrent use.
+// Collectors has one collector for each diagnostic command. They are safe for concurrent use.
 type Collectors struct {
 	Status  *Status
 	Check   *Check

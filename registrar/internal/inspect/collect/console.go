@@ -12,6 +12,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/bypass"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
@@ -20,11 +21,13 @@ import (
 type Console struct {
 	src    Sources
 	access *Access
+	// sent counts the bytes of the flows, and received counts those of the pods' ports.
+	sent, received traffic.ByteMeter
 }
 
 // Collect returns this node's data for the console.
 func (c *Console) Collect(ctx context.Context, services bool) reading.Reading {
-	r := reading.Reading{Node: c.src.Node, PodProblems: map[string][]string{}, Access: map[string]status.Access{}}
+	r := reading.Reading{Node: c.src.Node, Started: c.src.Started, PodProblems: map[string][]string{}, Access: map[string]status.Access{}}
 	if services {
 		routes := c.src.listRoutes()
 		r.Services = appendKubeServices(buildConsoleServices(c.src.Mesh.Services(), c.src.Registry.Snapshot()), c.src.Kube.Services(), indexBackends(routes))
@@ -43,6 +46,7 @@ func (c *Console) Collect(ctx context.Context, services bool) reading.Reading {
 	r.Unmarked, _ = c.src.listUnmarkedPorts() // check reports the error
 	finder := c.src.Bypasses
 	finder.ListConnections = listEachOnce(c.src.ListConnections)
+	counterProblems := c.addCounters(ctx, &r, finder.ListConnections)
 	inbound := c.access.collectWithConnections(finder.ListConnections, "")
 	r.Plaintext, r.Uncounted = c.access.countPlaintext(inbound.Pods)
 	for _, pod := range r.Uncounted {
@@ -65,15 +69,26 @@ func (c *Console) Collect(ctx context.Context, services bool) reading.Reading {
 	if n := len(c.src.XDS.Status().Rejections); n > 0 {
 		r.Problems = append(r.Problems, fmt.Sprintf("Envoy rejected %d resources: run registrar check for details", n))
 	}
+	r.Problems = append(r.Problems, counterProblems...)
+	return r
+}
+
+// addCounters adds the counters and their time to a reading. list must not have been called yet; see traffic.ByteMeter.Measure.
+func (c *Console) addCounters(ctx context.Context, r *reading.Reading, list connection.Lister) (problems []string) {
 	var err error
 	if r.ByPodSince, err = c.src.CountByPod(); err != nil {
-		r.Problems = append(r.Problems, "cannot count requests by pod: "+err.Error())
+		problems = append(problems, "cannot count requests by pod: "+err.Error())
 	}
-	if r.Counters, err = c.src.Counters.readTraffic(ctx); err != nil {
-		r.Problems = append(r.Problems, "cannot read Envoy's call counters: "+err.Error())
-	}
+	start := time.Now()
+	r.Counters, err = c.src.Counters.readTraffic(ctx)
 	r.Time = time.Now()
-	return r
+	if err != nil {
+		return append(problems, "cannot read Envoy's call counters: "+err.Error())
+	}
+	if err := c.addBytes(&r.Counters, list, start); err != nil {
+		return append(problems, "cannot count the bytes of open connections: "+err.Error())
+	}
+	return problems
 }
 
 // listEachOnce returns a Lister that repeats its first result for each pod. It is not safe for concurrent use.

@@ -52,6 +52,9 @@ func (v *view) describeCalls(r diagnosis.Row, severity diagnosis.Severity) atten
 	}
 	a.Badge = a.State.String()
 	a.addConfiguration(r)
+	if a.Badge == "down" {
+		v.linkExplanation(&a)
+	}
 	for _, e := range a.edges {
 		e.addWhy(a.Cause)
 		e.hasAlarm = e.hasAlarm || severity > diagnosis.Note
@@ -74,7 +77,6 @@ func (a *attention) addConfiguration(r diagnosis.Row) {
 		a.Details = append(a.Details, "Unless the 404 is intended, add a final rule without matches")
 	case r.Kind == diagnosis.Kind(outcome.NoReadyPod) && r.Cause != nil:
 		a.State, a.Badge, a.Figure, a.Unit = failing, "down", "0", "of "+text.FormatCount(p.Pods, "pod")
-		a.Action, a.URL = "Pods", formatServiceURL(p.Service)+"#pods"
 	case r.Kind == diagnosis.Kind(outcome.NoReadyPod) && p.Ready > 0: // the row stays, because a subset may still have no pod
 		a.Details = append(a.Details, "The port has a ready pod now")
 	case r.Kind == diagnosis.Fault && r.Cause != nil:

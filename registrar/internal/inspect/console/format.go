@@ -17,7 +17,7 @@ const unknown = "unknown"
 // newFuncMap returns the template functions.
 func newFuncMap() template.FuncMap {
 	return template.FuncMap{
-		"rate": formatRate, "share": formatShare, "seconds": formatSeconds, "count": text.FormatCount, "age": formatAge,
+		"rate": formatRate, "byteRate": formatByteRate, "share": formatShare, "seconds": formatSeconds, "count": text.FormatCount, "age": formatAge,
 		"reason": describeReason, "rule": traffic.FormatRule, "namespace": extractNamespace, "spark": drawCalls, "failedSpark": drawFailures,
 		"failures": func(s traffic.Stats) string { return strings.Join(listFailures(&s), "; ") },
 		"phrases":  splitPhrases, "tooltip": formatTooltip, "splittable": isSplittable,
@@ -44,6 +44,11 @@ func formatRate(perSecond float64) string {
 		return fmt.Sprintf("%.2f/s", perSecond)
 	}
 	return "<0.01/s"
+}
+
+func formatByteRate(perSecond float64) string {
+	number, prefix := text.ScaleNumber(perSecond)
+	return number + " " + prefix + "B/s"
 }
 
 // formatShare never rounds to none or to all.

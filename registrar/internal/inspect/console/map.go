@@ -28,6 +28,12 @@ const (
 	maxPrefixedName = 11
 )
 
+// The room and the font size for a card's name, and for a line of an edge's label.
+const (
+	nameWidth, nameSize   = graph.CardWidth - 22, 13
+	labelWidth, labelSize = graph.LabelWidth - 6, 10.5
+)
+
 // mapView is the data for the template "map".
 type mapView struct {
 	Width, Height int
@@ -185,9 +191,11 @@ func (v *view) drawMap(s selection, current string) *mapView {
 			c.Class = "current"
 		}
 		if top.group != key.group {
-			c.Name = fitText(key.name, graph.CardWidth-22, 13)
+			c.Name.Text = key.name
 		}
-		c.Top, c.Notes = slices.Index(keys, top), v.describeShares(key, s.ports)
+		c.Top = slices.Index(keys, top)
+		v.noteService(&c, key)
+		c.Notes = v.appendShares(c.Notes, key, s.ports)
 		v.notePorts(&c, key)
 		m.Cards, cards = append(m.Cards, c), append(cards, graph.Card{Group: key.group, Notes: len(c.Notes), Rows: len(c.Rows), IsAttached: top != key})
 	}
@@ -203,7 +211,27 @@ func (v *view) drawMap(s selection, current string) *mapView {
 		m.Edges, edges = append(m.Edges, out), append(edges, graph.Edge{From: out.From, To: out.To, Row: row, Lines: len(out.Lines)})
 	}
 	m.applyLayout(graph.Arrange(cards, edges))
+	m.fitNames()
 	return m
+}
+
+// fitNames shortens the names of the cards, the frames and the callers, and keeps each kind distinct.
+func (m *mapView) fitNames() {
+	var cards, frames, callers []*svgText
+	for i := range m.Cards {
+		cards = append(cards, &m.Cards[i].Name)
+	}
+	for i := range m.Frames {
+		frames = append(frames, &m.Frames[i].Title)
+	}
+	for _, e := range m.Edges {
+		if e.leaving == nil && e.HasCaller() {
+			callers = append(callers, &e.Lines[len(e.Lines)-1].svgText)
+		}
+	}
+	fitDistinct(cards, nameWidth, nameSize)
+	fitDistinct(frames, graph.CardWidth, 11)
+	fitDistinct(callers, labelWidth, labelSize)
 }
 
 func (m *mapView) applyLayout(l graph.Layout) {
@@ -223,7 +251,7 @@ func (m *mapView) applyLayout(l graph.Layout) {
 		m.Edges[i].Route = l.Routes[i]
 	}
 	for _, f := range l.Frames {
-		out := frameView{Rect: f.Rect, Title: fitText(f.Group, graph.CardWidth, 11)}
+		out := frameView{Rect: f.Rect, Title: svgText{Text: f.Group}}
 		if !strings.Contains(f.Group, " ") {
 			out.URL = "/?namespace=" + url.QueryEscape(f.Group)
 		}
@@ -253,7 +281,7 @@ func (v *view) describeCard(key cardKey, called []string, detailed bool) cardVie
 		s, c.Class, c.URL = v.services[key.name], "", formatServiceURL(key.name)
 		name = strings.TrimPrefix(s.Name(), "spiffe://")
 	}
-	c.Name = fitText(cmp.Or(name, "no name"), graph.CardWidth-22, 13)
+	c.Name.Text = cmp.Or(name, "no name")
 	ports, more := slices.Clone(called), 0
 	for _, p := range s.Ports {
 		switch {
@@ -340,7 +368,8 @@ func describeEdge(e *edge) edgeView {
 		if len(caller) <= maxPrefixedName {
 			caller = "from " + caller
 		}
-		out.addLine(idle, caller)
+		out.addLine(idle, "")
+		out.Lines[len(out.Lines)-1].Text = caller // fitNames shortens it
 	}
 	for _, rate := range []float64{10, 100} {
 		if e.Rate() >= rate {
@@ -375,8 +404,11 @@ func (e *edgeView) addNumbers() {
 		e.addLine(active, fmt.Sprint(e.Admitted, " total"))
 	case !e.IsMeasured():
 		e.addLine(unmeasured, unknown)
-	case e.Rate() == 0 && e.Calls.Open > 0:
+	case e.Rate() == 0 && e.Calls.HidesCalls():
 		e.addLine(active, fmt.Sprint(e.Calls.Open, " open"))
+		if e.Calls.HasByteRate() {
+			e.addLine(active, formatByteRate(e.Calls.ByteRate()))
+		}
 	case e.Calls.Incomplete || e.Calls.Uncounted:
 		e.addLine(active, "≥ "+numbers)
 	default:
@@ -385,7 +417,7 @@ func (e *edgeView) addNumbers() {
 }
 
 func (e *edgeView) addLine(s state, words string) {
-	e.Lines = append(e.Lines, labelLine{fitText(words, graph.LabelWidth-6, 10.5), (len(e.Lines) + 1) * graph.LineHeight, s})
+	e.Lines = append(e.Lines, labelLine{fitText(words, labelWidth, labelSize), (len(e.Lines) + 1) * graph.LineHeight, s})
 }
 
 func formatServiceURL(key string) string { return "/service?name=" + url.QueryEscape(key) }

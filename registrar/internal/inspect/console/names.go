@@ -51,6 +51,14 @@ func (v *view) describeRefusal(r traffic.RefusalStats, e *edge) refusalView {
 // findCallerCard returns the card at which the edge starts.
 func (e *edge) findCallerCard() cardKey { return newCardKey(cmp.Or(e.callerPage, e.Caller), false) }
 
+// noteService moves a Service's name to a note if the card has no room for it beside the name of its workload.
+func (v *view) noteService(c *cardView, key cardKey) {
+	if s := v.services[key.name]; s != nil && !key.stray && s.workload != "" && c.Name.Text == s.Name() && !fitsWidth(s.Name(), nameWidth, nameSize) {
+		c.Name.Text = strings.TrimPrefix(s.workload, key.group+"/")
+		c.Notes = appendNote(c.Notes, "quiet", strings.TrimPrefix(s.Key, key.group+"/"), "The service "+s.Key)
+	}
+}
+
 // Name returns the service's key without its namespace. It follows the name of the service's workload if that differs.
 func (s *serviceView) Name() string {
 	prefix := extractNamespace(s.Key) + "/"

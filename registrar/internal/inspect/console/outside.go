@@ -9,7 +9,6 @@ import (
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/outside"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
-	"github.com/portolan-mesh/portolan/registrar/internal/sleep"
 )
 
 const (
@@ -34,15 +33,17 @@ type outsideRow struct{ model.OutsideCalls }
 
 // watchOutside reads the outside calls until ctx is canceled, but only while pages ask for them.
 func (s *Server) watchOutside(ctx context.Context) {
+	var pace pacer
 	for {
 		select {
 		case <-s.outsideWanted:
 		case <-ctx.Done():
 			return
 		}
-		begin := time.Now()
-		s.readOutside(ctx)
-		sleep.For(ctx, max(outsideInterval, backoffFactor*time.Since(begin)))
+		pace.runTask(ctx, outsideInterval, func() bool {
+			s.readOutside(ctx)
+			return true // a large mesh always has some node with a problem
+		})
 	}
 }
 

@@ -82,6 +82,7 @@ type page struct {
 	Service        *serviceView
 	Identities     []string
 	Pods           list[podView]
+	Found          list[foundPod]
 	Nodes          list[reading.Reading]
 	Explanation    *explanation
 
@@ -111,9 +112,7 @@ func (s *Server) buildPage(r *http.Request) (p *page, code int) {
 	query.Set("all", "1")
 	p.AllURL = (&url.URL{Path: r.URL.Path, RawQuery: query.Encode()}).String()
 	p.Problem, p.AllProblems, p.Measured = v.problem, v.selectAlarms(), v.measured
-	if time.Since(v.time) >= staleAfter {
-		p.StaleSince = v.time
-	}
+	p.StaleSince = v.findStaleTime()
 	p.Troubled = truncateList(shownNodeProblems, slices.DeleteFunc(slices.Clone(v.nodes), func(n reading.Reading) bool { return len(n.Problems) == 0 }))
 	code = http.StatusOK
 	switch r.URL.Path {
@@ -121,7 +120,7 @@ func (s *Server) buildPage(r *http.Request) (p *page, code int) {
 		p.fillOverview(v)
 		if p.Query != "" {
 			p.Outside = s.requestOutside()
-			p.fillDestinations(p.Outside.selectRows(p.Namespace, "", p.Query))
+			p.fillDestinations(p.Outside.selectRows(p.Namespace, "", parseSearch(p.Query).String()))
 		}
 	case "/service":
 		p.Title = query.Get("name")
@@ -157,9 +156,10 @@ func (s *Server) buildPage(r *http.Request) (p *page, code int) {
 func (p *page) fillOverview(v *view) {
 	p.Title = cmp.Or(p.Namespace, "Overview")
 	p.Order = cmp.Or(p.Order, "failed")
-	ports := v.filterPorts(p.Namespace, p.Query, p.Order)
+	found := v.search(p.Namespace, parseSearch(p.Query))
+	ports := sortPorts(found.ports, p.Order)
 	if p.Query != "" {
-		p.Ports = truncateList(p.rowLimit, ports)
+		p.Ports, p.Found, p.Calls = truncateList(p.rowLimit, ports), truncateList(p.rowLimit, found.pods), truncateList(p.rowLimit, found.calls)
 		return
 	}
 	p.Ports = truncateTable(p, p.rowLimit, ports)

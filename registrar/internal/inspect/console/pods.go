@@ -25,10 +25,11 @@ func (p podView) IsIdle() bool {
 	})
 }
 
-// podPortView is a port of a pod. Calls is nil for raw TCP, which is not counted by pod.
+// podPortView is a port of a pod. Calls is nil for raw TCP, of which only the Open connections are counted by pod.
 type podPortView struct {
 	reading.PodPort
 	Calls   *traffic.Stats
+	Open    traffic.Stats
 	Outlier *reading.Outlier
 	// IsLimited is set if a rate limit refuses some of the Calls.
 	IsLimited bool
@@ -52,6 +53,8 @@ func (v *view) listPods(s *serviceView) (out []podView) {
 			port := podPortView{PodPort: p, Outlier: outliers[[2]string{pod.Name, formatPort(p.Number)}]}
 			if calls, ok := v.pods.FindReceived(&s.Service, pod, p); ok {
 				port.Calls, port.IsLimited = &calls, v.pods.FindLimited(calls) > 0
+			} else {
+				port.Open = v.pods.FindOpen(pod.Name, p.FormatOwn())
 			}
 			row.Ports = append(row.Ports, port)
 		}

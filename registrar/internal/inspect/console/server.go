@@ -18,7 +18,6 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
-	"github.com/portolan-mesh/portolan/registrar/internal/sleep"
 )
 
 const (
@@ -27,11 +26,9 @@ const (
 	firstPollDelay = time.Second
 	// checkInterval is the time between runs of the checks, which open connections and list workloads.
 	checkInterval = 30 * time.Second
-	// backoffFactor limits the cost of polling a large mesh. The delay after a reading or a run of the checks is at least
-	// this many times as long as it took.
-	backoffFactor = 4
-	// staleAfter is the age from which the pages say when the nodes were last read.
-	staleAfter = 30 * time.Second
+	// staleAfter is the age from which the pages say when the nodes were last read. They say it earlier if the next reading is
+	// overdue by lateAfter.
+	staleAfter, lateAfter = 30 * time.Second, 10 * time.Second
 )
 
 //go:embed templates static
@@ -61,8 +58,9 @@ type Server struct {
 	// outside is read only when outsideWanted has a request.
 	outside       atomic.Pointer[outsideView]
 	outsideWanted chan struct{}
-	// baselines belongs to the goroutine that reads the nodes.
+	// baselines and pace belong to the goroutine that reads the nodes.
 	baselines baselines
+	pace      pacer
 	// explaining allows one explanation at a time.
 	explaining *semaphore.Weighted
 }
@@ -83,29 +81,31 @@ func NewServer(source Source) *Server {
 func (s *Server) Run(ctx context.Context) {
 	var group sync.WaitGroup
 	defer group.Wait()
-	group.Go(func() { repeatTask(ctx, checkInterval, checkInterval, func() { s.runChecks(ctx) }) })
+	group.Go(func() {
+		for pace := new(pacer); ctx.Err() == nil; {
+			pace.runTask(ctx, checkInterval, func() bool {
+				s.runChecks(ctx)
+				return s.health.Load().Problem == ""
+			})
+		}
+	})
 	group.Go(func() { s.watchOutside(ctx) })
 	var m reading.Mesh
-	repeatTask(ctx, firstPollDelay, pollInterval, func() {
-		m.Add(s.source.Read(ctx))
-		s.updateView(&m)
-	})
+	for interval := firstPollDelay; ctx.Err() == nil; interval = pollInterval {
+		s.pace.runTask(ctx, interval, func() bool {
+			m.Add(s.source.Read(ctx))
+			s.updateView(&m)
+			return m.Err == nil
+		})
+	}
 }
 
 func (s *Server) updateView(m *reading.Mesh) {
 	v := buildView(m)
+	v.lifetime = min(staleAfter, s.pace.estimateCycle(pollInterval)+lateAfter)
 	s.baselines = s.baselines.markSlow(v)
 	v.addObservations(s.baselines)
 	s.view.Store(v)
-}
-
-// repeatTask runs a task immediately, again after firstDelay, and then after each interval, until ctx is canceled.
-func repeatTask(ctx context.Context, firstDelay, interval time.Duration, task func()) {
-	for delay := firstDelay; ctx.Err() == nil; delay = interval {
-		begin := time.Now()
-		task()
-		sleep.For(ctx, max(delay, backoffFactor*time.Since(begin)))
-	}
 }
 
 // ServeHTTP implements http.Handler.

@@ -14,18 +14,27 @@ const sparkWidth, sparkHeight = 95, 40
 // sparkline holds SVG path data for the last minutes. The paths have gaps where nothing was measured.
 type sparkline struct {
 	Calls, Failed curve
-	// Peak is the highest rate.
-	Peak float64
+	// Peak is the highest rate, with its unit.
+	Peak string
+	// IsStale is set if the calls are not measured now.
+	IsStale bool
 }
 
 type curve struct{ Line, Area string }
 
-// drawCalls draws the rate of all calls, and on the same scale the rate of failed calls if there are any.
+// drawCalls draws the rate of all calls, and on the same scale the rate of failed calls if there are any. Raw TCP connections
+// that stay open have no such rate, so it draws their bytes.
 func drawCalls(s traffic.Stats) sparkline {
-	out := sparkline{Peak: findPeak(s.Series(), readRate)}
-	out.Calls = drawCurve(s.Series(), readRate, out.Peak)
-	if findPeak(s.Series(), readFailedRate) > 0 {
-		out.Failed = drawCurve(s.Series(), readFailedRate, out.Peak)
+	peak, hasFailures := findPeak(s.Series(), readRate), findPeak(s.Series(), readFailedRate) > 0
+	if bytes := findPeak(s.Series(), readByteRate); !hasFailures && (s.HidesCalls() || peak == 0 && bytes > 0) {
+		if bytes == 0 && !s.HasByteRate() {
+			return sparkline{Peak: unknown}
+		}
+		return sparkline{Calls: drawCurve(s.Series(), readByteRate, bytes), Peak: formatByteRate(bytes), IsStale: !s.Measured}
+	}
+	out := sparkline{Calls: drawCurve(s.Series(), readRate, peak), Peak: formatRate(peak), IsStale: !s.Measured}
+	if hasFailures {
+		out.Failed = drawCurve(s.Series(), readFailedRate, peak)
 	}
 	return out
 }
@@ -34,13 +43,17 @@ func drawCalls(s traffic.Stats) sparkline {
 // look like an outage.
 func drawFailures(s traffic.Stats) sparkline {
 	peak := findPeak(s.Series(), readFailedRate)
-	if peak == 0 {
-		return sparkline{Calls: drawCurve(s.Series(), readFailedRate, peak)}
+	out := sparkline{Peak: formatRate(peak), IsStale: !s.Measured}
+	if peak > 0 {
+		out.Failed = drawCurve(s.Series(), readFailedRate, max(peak, findPeak(s.Series(), readRate)/20))
+	} else if !s.IsOnlyRawTCP() {
+		out.Calls = drawCurve(s.Series(), readFailedRate, peak)
 	}
-	return sparkline{Peak: peak, Failed: drawCurve(s.Series(), readFailedRate, max(peak, findPeak(s.Series(), readRate)/20))}
+	return out
 }
 
 func readRate(p traffic.Point) float64       { return p.Rate }
+func readByteRate(p traffic.Point) float64   { return p.ByteRate }
 func readFailedRate(p traffic.Point) float64 { return p.FailedRate }
 
 func findPeak(points []traffic.Point, read func(traffic.Point) float64) float64 {

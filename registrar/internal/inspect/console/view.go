@@ -22,10 +22,13 @@ type view struct {
 	problem string
 	// measured is false until a node has been read twice, which rates need.
 	measured bool
+	// isSilent is set if no node has responded in the last round.
+	isSilent bool
 	// incomplete is set if the rates lack a node, whose pods may call any port.
 	incomplete bool
-	// time is when the last round of readings finished.
-	time time.Time
+	// time is when the last round of readings finished. The next one should have finished within lifetime.
+	time     time.Time
+	lifetime time.Duration
 	// services holds the services by key, and byName also by hostname and address.
 	services, byName map[string]*serviceView
 	sortedServices   []*serviceView
@@ -119,8 +122,9 @@ func buildView(m *reading.Mesh) *view {
 	v := &view{
 		services: map[string]*serviceView{}, byName: map[string]*serviceView{}, edges: map[edgeKey]*edge{},
 		accounts: map[string]string{}, podProblems: map[string][]string{}, measured: m.History.Measured(), time: time.Now(),
-		names: m.IndexNames(), fronts: map[string]string{},
+		names: m.IndexNames(), fronts: map[string]string{}, lifetime: staleAfter,
 	}
+	v.isSilent = m.Responses == 0
 	if m.Err != nil {
 		v.problem = m.Err.Error()
 	}
@@ -159,6 +163,21 @@ func buildView(m *reading.Mesh) *view {
 	v.addSplits()
 	v.addDiagnosis()
 	return v
+}
+
+// findStaleTime returns the time of the last readings if they are old or no node responds, and otherwise the zero value.
+func (v *view) findStaleTime() time.Time {
+	if v.isSilent {
+		var latest time.Time
+		for _, r := range v.nodes {
+			latest = status.FindLatest(latest, r.Time)
+		}
+		return latest
+	}
+	if time.Since(v.time) >= v.lifetime {
+		return v.time
+	}
+	return time.Time{}
 }
 
 func (v *view) addServices(services []reading.Service) {
@@ -249,25 +268,8 @@ func (v *view) listPorts() (out []*portView) {
 	return out
 }
 
-// filterPorts returns the ports of the services whose name or address, with either number of the port, contains the text,
-// sorted by order. An empty namespace selects all namespaces.
-func (v *view) filterPorts(namespace, contain, order string) []*portView {
-	contain = strings.ToLower(strings.TrimSpace(contain))
-	var out []*portView
-	for _, s := range v.sortedServices {
-		if namespace != "" && extractNamespace(s.Key) != namespace {
-			continue
-		}
-		hosts := slices.Concat([]string{s.Key, cmp.Or(s.workload, s.Key)}, s.Names, s.Addresses)
-		for _, p := range s.Ports {
-			_, target, _ := strings.Cut(p.Numbers, "→")
-			if slices.ContainsFunc(hosts, func(host string) bool {
-				return strings.Contains(host+":"+p.Numbers, contain) || strings.Contains(host+":"+target, contain)
-			}) {
-				out = append(out, p)
-			}
-		}
-	}
+// sortPorts sorts ports in place by the column that order names, and returns them.
+func sortPorts(ports []*portView, order string) []*portView {
 	by := map[string]func(*portView) float64{
 		"pods":    func(p *portView) float64 { return float64(p.Pods - p.Ready) },
 		"callers": func(p *portView) float64 { return float64(p.Callers) },
@@ -277,9 +279,9 @@ func (v *view) filterPorts(namespace, contain, order string) []*portView {
 		"p95":     (*portView).P95,
 	}[order]
 	if by != nil {
-		slices.SortStableFunc(out, func(a, b *portView) int { return cmp.Compare(by(b), by(a)) })
+		slices.SortStableFunc(ports, func(a, b *portView) int { return cmp.Compare(by(b), by(a)) })
 	}
-	return out
+	return ports
 }
 
 // extractNamespace returns the namespace of a service or caller, or "" if it is not in this mesh.

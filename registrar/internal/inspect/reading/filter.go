@@ -51,6 +51,7 @@ func (s Scope) filterCounters(c traffic.Counters) traffic.Counters {
 	c.Forwarded = filter(c.Forwarded, func(f traffic.Forward) bool { return hasFlow(f.Flow) })
 	// The requests that a pod has sent stay, because it may overload its node at the next reading.
 	c.ByPod = filter(c.ByPod, func(c traffic.Call) bool { return c.Service == "" || hasCall(c) })
+	c.OpenByPod = filter(c.OpenByPod, hasCall)
 	c.LimitedByPod = filter(c.LimitedByPod, hasRefusal)
 	if c.Routes != nil {
 		routes := *c.Routes

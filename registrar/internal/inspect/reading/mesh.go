@@ -24,6 +24,10 @@ type Mesh struct {
 	retried traffic.History
 	// pods is like History, for the requests by pod.
 	pods traffic.History
+	// open is like History, for the connections by pod.
+	open traffic.History
+	// Responses counts the nodes that have responded in the last round.
+	Responses int
 	// Err is why no node could be queried in the last round, or nil.
 	Err error
 }
@@ -31,11 +35,12 @@ type Mesh struct {
 // Add records one reading of each node, and drops nodes that have none. If err is not nil, the previous state is kept,
 // but the rates become unknown.
 func (m *Mesh) Add(readings []Reading, err error) {
+	m.Responses = 0
 	if m.Err = err; err != nil {
 		for _, r := range m.Nodes {
-			m.History.Add(r.Node, time.Time{}, traffic.Counters{})
-			m.addRoutes(Reading{Node: r.Node})
-			m.addPods(Reading{Node: r.Node})
+			for _, h := range m.listHistories() {
+				h.Add(r.Node, time.Time{}, traffic.Counters{})
+			}
 		}
 		return
 	}
@@ -52,6 +57,14 @@ func (m *Mesh) Add(readings []Reading, err error) {
 			}
 			m.Services = r.Services
 		}
+		if !r.Time.IsZero() {
+			m.Responses++
+		}
+		if !r.Time.IsZero() && !r.Started.Equal(previous[r.Node].Started) { // the registrar keeps some of the counters itself
+			for _, h := range m.listHistories() {
+				h.Interrupt(r.Node)
+			}
+		}
 		m.History.Add(r.Node, r.Time, r.Counters)
 		if gap := m.addRoutes(r); gap != "" {
 			m.RouteGaps[r.Node] = gap
@@ -65,8 +78,11 @@ func (m *Mesh) Add(readings []Reading, err error) {
 		}
 		m.Nodes[i], names[i] = r, r.Node
 	}
-	m.History.Retain(names)
-	m.Routes.Retain(names)
-	m.retried.Retain(names)
-	m.pods.Retain(names)
+	for _, h := range m.listHistories() {
+		h.Retain(names)
+	}
+}
+
+func (m *Mesh) listHistories() []*traffic.History {
+	return []*traffic.History{&m.History, &m.Routes, &m.retried, &m.pods, &m.open}
 }

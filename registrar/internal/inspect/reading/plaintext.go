@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 )
 
 // PlaintextNotCounted is the entry in Reading.PodProblems for a pod in Reading.Uncounted.
@@ -25,7 +26,7 @@ func datePlaintext(r, previous Reading, now time.Time) []status.PlaintextCount {
 		switch {
 		case !reported.IsZero():
 			return status.FindLatest(known, now.Add(reported.Sub(r.Time)))
-		case grew && !previous.Time.IsZero():
+		case grew && r.Time.Sub(previous.Time) <= traffic.RateWindow:
 			return now
 		}
 		return known

@@ -9,7 +9,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 )
 
-// addPods records a reading's requests by pod.
+// addPods records a reading's requests and connections by pod.
 func (m *Mesh) addPods(r Reading) {
 	var counters traffic.Counters
 	if r.Calls != nil && !r.ByPodSince.IsZero() {
@@ -17,12 +17,15 @@ func (m *Mesh) addPods(r Reading) {
 		m.pods.DropStaleNode(r.Node, r.ByPodSince) // Envoy did not count for a part of the interval
 	}
 	m.pods.Add(r.Node, r.Time, counters)
+	m.open.Add(r.Node, r.Time, traffic.Counters{Calls: r.OpenByPod})
 }
 
 // PodStats holds the HTTP and gRPC requests of single pods. Its keys are namespace/name.
 type PodStats struct {
 	// Received is keyed by pod, and then by the pod's own port.
 	Received map[string]map[string]*traffic.Stats
+	// Open is like Received, for the connections to the pods. They may carry HTTP.
+	Open map[string]map[string]*traffic.Stats
 	// Outliers is in the order of the services and their ports.
 	Outliers []Outlier
 
@@ -31,8 +34,8 @@ type PodStats struct {
 	limited map[[2]string]float64
 	// faults holds the active faults, by pod and port.
 	faults map[[2]string]*annotation.Fault
-	// isMeasured has the pods whose rates are known.
-	isMeasured map[string]bool
+	// isMeasured has the pods whose rates of requests are known, and isOpenMeasured has the pods whose Open is known.
+	isMeasured, isOpenMeasured map[string]bool
 }
 
 // MeasurePods returns the current statistics of all pods.
@@ -76,7 +79,35 @@ func (m *Mesh) MeasurePods() *PodStats {
 	for _, s := range m.Services {
 		out.Outliers = append(out.Outliers, out.findOutliers(s)...)
 	}
+	m.measureOpen(out)
 	return out
+}
+
+// measureOpen adds the connections of the pods.
+func (m *Mesh) measureOpen(out *PodStats) {
+	out.Open, out.isOpenMeasured = map[string]map[string]*traffic.Stats{}, map[string]bool{}
+	for _, node := range m.Nodes {
+		for _, w := range node.Workloads {
+			out.isOpenMeasured[w.Pod] = m.open.IsNodeMeasured(node.Node) && !strings.HasSuffix(w.Pod, "/")
+		}
+	}
+	for _, s := range m.open.Flows() {
+		if !out.isOpenMeasured[s.Service] {
+			continue
+		}
+		if out.Open[s.Service] == nil {
+			out.Open[s.Service] = map[string]*traffic.Stats{}
+		}
+		out.Open[s.Service][s.Port] = &s
+	}
+}
+
+// FindOpen returns the connections to a pod's own port.
+func (p *PodStats) FindOpen(pod, port string) traffic.Stats {
+	if stats := p.Open[pod][port]; stats != nil {
+		return *stats
+	}
+	return traffic.Stats{Service: pod, Port: port, Protocol: "tcp", Measured: p.isOpenMeasured[pod]}
 }
 
 // FindSent returns the rate of a pod's outbound requests, and false if it is unknown.

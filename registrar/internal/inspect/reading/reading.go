@@ -17,6 +17,8 @@ type Reading struct {
 	Node string `json:"node"`
 	// Time is omitted if the node does not respond.
 	Time time.Time `json:"time,omitzero"`
+	// Started is when the registrar started. A registrar of v0.6.0 omits it.
+	Started time.Time `json:"started,omitzero"`
 	// Problems lists what is wrong on the node.
 	Problems []string `json:"problems,omitempty"`
 	// PodProblems holds the problems of the node's pods, by namespace/name.

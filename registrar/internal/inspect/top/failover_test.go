@@ -36,9 +36,9 @@ func TestFailover(t *testing.T) {
 SERVICE     PORT  PROTOCOL  READY  CALLS/s  FAILED%  REFUSED/s  P50(ms)  P95(ms)  P99(ms)  OPEN
 payments      80  http        0/2      4.0        0          0        ?        ?        ?     -
   failed over to mesh-a
-payments      81  http        2/2        0        -          0        -        -        -     -
-payments    5432  tcp         2/2        0        -          0        -        -        -     1
+payments    5432  tcp         2/2        -        -          0        -        -        -     1
   includes calls to mesh-a
+payments      81  http        2/2        0        -          0        -        -        -     -
 payments-a    80  http        0/0        0        -          0        -        -        -     -
   failed over to mesh-a
 `, buildReport(t, m, Query{Namespace: "shop"}).FormatTable())

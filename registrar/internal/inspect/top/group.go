@@ -104,7 +104,7 @@ func (g *group) buildRow(key traffic.Flow, anyMeasured bool) Row {
 			row.P50, row.P95, row.P99 = unknown, unknown, unknown
 		}
 		if hasConnections {
-			row.Open = unknown
+			row.Open, row.Bytes = unknown, unknown
 		}
 		g.fillRetries(&row)
 		return row
@@ -122,10 +122,23 @@ func (g *group) buildRow(key traffic.Flow, anyMeasured bool) Row {
 	row.Refused = newNumber(refused)
 	row.P50, row.P95, row.P99 = g.measureLatency(0.5), g.measureLatency(0.95), g.measureLatency(0.99)
 	if hasConnections {
-		row.Open = newNumber(float64(g.stats.Open))
+		g.fillConnections(&row)
 	}
 	g.fillRetries(&row)
 	return row
+}
+
+// fillConnections completes a measured row that has raw TCP.
+func (g *group) fillConnections(row *Row) {
+	row.Open = newNumber(float64(g.stats.Open))
+	if g.stats.HidesCalls() {
+		row.Rate = Number{}
+	}
+	if g.stats.HasByteRate() {
+		row.Bytes = newNumber(g.stats.ByteRate())
+	} else if g.stats.HasRawTCP() {
+		row.Bytes = Number{state: stateUnknown}
+	}
 }
 
 // measureLatency returns a quantile in milliseconds.

@@ -31,11 +31,7 @@ func (m *Monitor) addNames(row Row, key traffic.Flow) Row {
 
 // hasOtherWorkloads reports whether the only workload of a service in the table has another name as a caller and in keys.
 func (r Report) hasOtherWorkloads() bool {
-	rows := r.Rows
-	if r.query.outgoing {
-		rows = r.Outgoing
-	}
-	return slices.ContainsFunc(rows, func(row Row) bool { return row.hasOtherName })
+	return slices.ContainsFunc(r.selectRows(), func(row Row) bool { return row.hasOtherName })
 }
 
 // SelectPods returns the query for the services that lead to the pods, and for the calls to their addresses. The pods are

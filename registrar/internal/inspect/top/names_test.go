@@ -31,10 +31,10 @@ func TestOneName(t *testing.T) {
 	m := newMonitor(readNames(1), readNames(2))
 	compareLines(t, `
 SERVICE  WORKLOAD  PORT  PROTOCOL  CALLER     CALLS/s  FAILED%  REFUSED/s  P50(ms)  P95(ms)  P99(ms)  OPEN
+db       -         5432  tcp       shop/web         -        -        1.0        -        -        -     1
+  refused: not allowed by the access rule; the caller is ns/shop/sa/site
 db       -         5432  -         shop/jobs        0        -        1.0        -        -        -     -
   refused: not allowed by the access rule
-db       -         5432  tcp       shop/web         0        -        1.0        -        -        -     1
-  refused: not allowed by the access rule; the caller is ns/shop/sa/site
 front    web         80  tcp       -                0        -          0        -        -        -     0
 `, buildReport(t, m, Query{Namespace: "shop", By: ByCaller}).FormatTable())
 	for _, q := range []Query{{Service: "store"}, {Service: "store", KeepsAccounts: true}} {

@@ -44,8 +44,9 @@ func (m *Monitor) AddOutside(reports []model.OutsideReport) {
 		if !n.latest.Time.IsZero() {
 			n.earlier = append(n.earlier, n.latest)
 		}
-		if len(n.earlier) > 0 && !r.Time.IsZero() && !r.Since.Equal(n.earlier[0].Since) { // a restart has reset the counts
-			n.earlier = []model.OutsideReport{{Since: r.Since, Time: r.Since}}
+		// The counts after a restart or a gap may include connections of any age.
+		if len(n.earlier) > 0 && (r.Time.IsZero() || !r.Since.Equal(n.earlier[0].Since)) {
+			n.earlier = nil
 		}
 		for len(n.earlier) > 1 && r.Time.Sub(n.earlier[0].Time) > outsideWindow {
 			n.earlier = n.earlier[1:]

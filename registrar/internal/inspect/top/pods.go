@@ -22,7 +22,7 @@ type PodRow struct {
 	Outbound Number `json:"outboundConnections"`
 	Inbound  Number `json:"inboundConnections"`
 	Stalled  Number `json:"stalledConnections"`
-	// Ports has the pod's own HTTP and gRPC ports. Their Service is a service that leads to the port, if there is one.
+	// Ports has the pod's own ports. Their Service is a service that leads to the port, if there is one.
 	Ports []Row `json:"ports,omitempty"`
 }
 
@@ -80,6 +80,8 @@ func (m *Monitor) indexServingPods(q Query, stats *reading.PodStats) map[string]
 					row.staysVisible = p.Health == model.Unhealthy.String()
 					row.Summary = s.FindSettings(p.Number).Merge(out[pod.Name].ports[row.Port].Summary) // several services can lead to the port
 					out[pod.Name].ports[row.Port] = row
+				} else if open := stats.FindOpen(pod.Name, p.FormatOwn()); open.Measured && serving.ports[open.Port].Port == "" {
+					serving.ports[open.Port] = buildRawPortRow(s.Key, open)
 				}
 			}
 		}
@@ -99,6 +101,32 @@ func buildPortRow(service string, received traffic.Stats, stats *reading.PodStat
 		row.Refused = Number{}
 	}
 	return row
+}
+
+// buildRawPortRow returns the row of a raw TCP port, whose closed connections are not counted by pod.
+func buildRawPortRow(service string, open traffic.Stats) Row {
+	var g group
+	g.addFlow(open)
+	row := g.buildRow(traffic.Flow{Service: service, Port: open.Port}, false)
+	row.Rate, row.Failed, row.Refused = Number{}, Number{}, Number{}
+	return row
+}
+
+// listCalledPorts returns the rows of a pod's ports that have calls. These include the ports that are called only by pod IP, but
+// not those that a caller has invented.
+func listCalledPorts(pod string, stats *reading.PodStats) map[string]Row {
+	ports := map[string]Row{}
+	for number, open := range stats.Open[pod] {
+		if open.Open > 0 && stats.Received[pod][number] == nil {
+			ports[number] = buildRawPortRow("", *open)
+		}
+	}
+	for number, received := range stats.Received[pod] {
+		if received.Rate() > received.FailureRate(outcome.ApplicationNotReached) {
+			ports[number] = buildPortRow("", *received, stats)
+		}
+	}
+	return ports
 }
 
 // buildPodRows returns the rows for ByPod.
@@ -130,11 +158,8 @@ func (m *Monitor) buildPodRows(q Query, stats *reading.PodStats) []PodRow {
 	}
 	for i, r := range rows {
 		ports := map[string]Row{}
-		for number, received := range stats.Received[r.formatKey()] {
-			// These include the ports that are called only by pod IP, but not those that a caller has invented.
-			if q.Service == "" && received.Rate() > received.FailureRate(outcome.ApplicationNotReached) {
-				ports[number] = buildPortRow("", *received, stats)
-			}
+		if q.Service == "" {
+			ports = listCalledPorts(r.formatKey(), stats)
 		}
 		maps.Copy(ports, serving[r.formatKey()].ports)
 		for _, number := range slices.SortedFunc(maps.Keys(ports), traffic.ComparePorts) {

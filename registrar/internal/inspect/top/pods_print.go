@@ -49,6 +49,8 @@ func (r Report) listPodColumns() []column[podLine] {
 		{"P50(ms)", true, func(l podLine) string { return l.port.P50.format(1) }},
 		{"P95(ms)", true, func(l podLine) string { return l.port.P95.format(1) }},
 		{"P99(ms)", true, func(l podLine) string { return l.port.P99.format(1) }},
+		{"OPEN", true, func(l podLine) string { return l.port.Open.format(0) }},
+		{"BYTES/s", true, func(l podLine) string { return l.port.Bytes.formatBytes() }},
 		{"SENT/s", true, ofPod((*PodRow).formatRequests)},
 		{"OUTBOUND", true, ofPod(func(p *PodRow) string { return p.Outbound.format(0) })},
 		{"INBOUND", true, ofPod(func(p *PodRow) string { return p.Inbound.format(0) })},
@@ -56,6 +58,9 @@ func (r Report) listPodColumns() []column[podLine] {
 	omitted := []string{"P50(ms)", "P99(ms)"}
 	if r.query.Service != "" {
 		omitted = []string{"SENT/s", "OUTBOUND", "INBOUND"}
+	}
+	if !slices.ContainsFunc(r.listPodLines(), func(l podLine) bool { return l.port.Open != Number{} }) {
+		omitted = append(omitted, "OPEN", "BYTES/s")
 	}
 	if r.query.Namespace != "" {
 		omitted = append(omitted, "NAMESPACE")

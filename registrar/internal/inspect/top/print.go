@@ -55,12 +55,24 @@ func (r Report) listColumns() []column[Row] {
 		column[Row]{"P95(ms)", true, func(r Row) string { return r.P95.format(1) }},
 		column[Row]{"P99(ms)", true, func(r Row) string { return r.P99.format(1) }},
 		column[Row]{"OPEN", true, func(r Row) string { return r.Open.format(0) }},
+		column[Row]{"BYTES/s", true, func(r Row) string { return r.Bytes.formatBytes() }},
 	)
 	omitted := []string{"ROUTE", "RETRIED%", "RECOVERED%"}
 	if r.query.Routes {
 		omitted = []string{"PROTOCOL", "READY", "P99(ms)", "OPEN"}
 	}
+	if r.query.Routes || !slices.ContainsFunc(r.selectRows(), func(row Row) bool { return row.Bytes.state == stateKnown }) {
+		omitted = append(omitted, "BYTES/s")
+	}
 	return slices.DeleteFunc(out, func(c column[Row]) bool { return slices.Contains(omitted, c.header) && !r.query.sortsBy(c.header) })
+}
+
+// selectRows returns the rows of the table that is being formatted.
+func (r Report) selectRows() []Row {
+	if r.query.outgoing {
+		return r.Outgoing
+	}
+	return r.Rows
 }
 
 // FormatTable returns the header and a line for each row, or nothing if there are no rows. Outgoing calls get a second table.
@@ -169,6 +181,14 @@ func (n Number) format(decimals int) string {
 		return "<" + strconv.FormatFloat(smallest, 'f', decimals, 64)
 	}
 	return strconv.FormatFloat(n.value, 'f', decimals, 64)
+}
+
+func (n Number) formatBytes() string {
+	if n.state != stateKnown {
+		return n.format(0)
+	}
+	number, prefix := text.ScaleNumber(n.value)
+	return number + prefix
 }
 
 // formatFailed shows 100.0 only if every call failed.

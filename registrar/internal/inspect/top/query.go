@@ -118,15 +118,20 @@ func (r Row) rankFailures() Number {
 	return r.Failed
 }
 
+// compareRates puts the busiest row first. Open raw TCP connections have no rate of calls, but are busier than an idle row.
+func compareRates(a, b Row) int {
+	return cmp.Or(cmp.Compare(b.Rate.value, a.Rate.value), cmp.Compare(b.Bytes.value, a.Bytes.value), cmp.Compare(b.Open.value, a.Open.value), b.Rate.compare(a.Rate))
+}
+
 // lookupOrder returns the comparison that a value of --sort names, or nil. The largest numbers come first.
 func lookupOrder(name string) func(a, b Row) int {
 	return map[string]func(a, b Row) int{
 		"failed": func(a, b Row) int {
 			return cmp.Or(cmp.Compare(b.rankFailures().value, a.rankFailures().value), b.Refused.compare(a.Refused),
-				cmp.Compare(b.Retried.value, a.Retried.value), b.Rate.compare(a.Rate))
+				cmp.Compare(b.Retried.value, a.Retried.value), compareRates(a, b))
 		},
 		"refused": func(a, b Row) int { return b.Refused.compare(a.Refused) },
-		"rate":    func(a, b Row) int { return b.Rate.compare(a.Rate) },
+		"rate":    compareRates,
 		"p50":     func(a, b Row) int { return b.P50.compare(a.P50) },
 		"p95":     func(a, b Row) int { return b.P95.compare(a.P95) },
 		"p99":     func(a, b Row) int { return b.P99.compare(a.P99) },

@@ -76,6 +76,8 @@ type Row struct {
 	P95     Number `json:"p95Milliseconds,omitzero"`
 	P99     Number `json:"p99Milliseconds,omitzero"`
 	Open    Number `json:"openConnections,omitzero"`
+	// Bytes is the rate of raw TCP connections, in both directions.
+	Bytes Number `json:"bytesPerSecond,omitzero"`
 
 	// Retried is the percentage of a rule's requests that took more than one attempt, and Recovered is the percentage of those
 	// that succeeded. HiddenFailures is set if retries keep many failures of this service from its callers.

@@ -104,8 +104,8 @@ payments                 8080  http        2/2     20.0      5.0        2.0     
   failed: the application returned an error (503); refused: not allowed by the access rule
 paymnts.aether.internal    80  -             -        0        -        0.3        -        -        -     -
   refused: no such name
+payments                 5432  tcp         2/2        -        -          0        -        -        -     4
 orders                   8080  http        1/1        0        -          0        -        -        -     -
-payments                 5432  tcp         2/2        0        -          0        -        -        -     4
 
 Calls from shop to other namespaces:
 NAMESPACE  SERVICE  PORT  PROTOCOL  READY  CALLS/s  FAILED%  REFUSED/s  P50(ms)  P95(ms)  P99(ms)  OPEN

@@ -15,6 +15,8 @@ const (
 	SeriesStep = 15 * time.Second
 	// SeriesLength is the number of points in a series, which covers five minutes.
 	SeriesLength = 20
+	// pauseFactor tells a reader that was suspended from one that reads rarely. See nodeHistory.isResumedAt.
+	pauseFactor = 4
 )
 
 // History holds the traffic of all nodes during the last five minutes. The zero value is ready to use. It is not safe
@@ -26,27 +28,33 @@ type History struct {
 // nodeHistory holds a node's latest counters, and what they gained in each interval.
 type nodeHistory struct {
 	// at is the time of the latest counters, by the node's clock.
-	at       time.Time
+	at time.Time
+	// step is the time between the last two samples, and received is when the latest one arrived, by the local clock.
+	step     time.Duration
+	received time.Time
 	calls    map[Flow]Call
 	refusals map[Refusal]uint64
 	// lastPlaintext holds Stats.LastPlaintext for the flows in calls.
 	lastPlaintext map[Flow]time.Time
-	// intervals are contiguous, oldest first.
+	// intervals are oldest first. Those in the rate window are contiguous.
 	intervals []interval
 	// silent is set if the last attempt to read the counters failed.
 	silent bool
+	// isInterrupted is set if the next counters only start a new interval.
+	isInterrupted bool
 }
 
 // interval holds the flows that had calls between two samples.
 type interval struct {
 	start, end time.Time
 	calls      map[unique.Handle[Flow]]delta
-	// refusals is nil once the interval has left the rate window. Its deltas then keep only their two sums.
+	// refusals is nil once the interval has left the rate window. Its deltas then keep only their sums.
 	refusals map[Refusal]uint64
 }
 
 // Add records a node's counters, which it read at the given time by its own clock. Call it for every node in every
-// round. A zero time or nil c.Calls means that the node did not respond, so its rates are unknown until it does.
+// round. A zero time or nil c.Calls means that the node did not respond, so its rates are unknown until it has
+// responded twice. The calls in between could have happened at any time.
 func (h *History) Add(node string, at time.Time, c Counters) {
 	if h.nodes == nil {
 		h.nodes = map[string]*nodeHistory{}
@@ -56,17 +64,37 @@ func (h *History) Add(node string, at time.Time, c Counters) {
 	}
 	n := h.nodes[node]
 	if n.silent = at.IsZero() || c.Calls == nil; n.silent || at.Equal(n.at) {
+		n.isInterrupted = n.isInterrupted || n.silent
 		return
 	}
 	calls, refusals := indexCalls(c), indexRefusals(c.Refusals)
-	if n.at.IsZero() || at.Before(n.at) { // the first sample, or the clock was stepped back
+	switch {
+	case n.at.IsZero() || at.Before(n.at): // the first sample, or the clock was stepped back
 		n.intervals = nil
-	} else {
+	case n.isResumedAt(at):
+		for i := range n.intervals {
+			n.intervals[i].dropDetails()
+		}
+		n.calls, n.step = nil, 0
+	default:
 		n.addInterval(at, calls, refusals)
+		n.step = at.Sub(n.at)
 	}
 	n.datePlaintext(calls)
-	n.at, n.calls, n.refusals = at, calls, refusals
+	n.at, n.received, n.calls, n.refusals, n.isInterrupted = at, time.Now(), calls, refusals, false
 	n.dropOldData()
+}
+
+// Interrupt makes a node's next counters a first sample, because they do not continue its previous counters.
+func (h *History) Interrupt(node string) {
+	if n := h.nodes[node]; n != nil {
+		n.isInterrupted = true
+	}
+}
+
+// isResumedAt reports whether a sample follows a gap, whose calls must not pass for those of the last RateWindow.
+func (n *nodeHistory) isResumedAt(at time.Time) bool {
+	return n.isInterrupted || n.step > 0 && at.Sub(n.at) > max(RateWindow, pauseFactor*n.step)
 }
 
 // datePlaintext notes which plaintext flows are open, or have had calls since the previous sample.
@@ -110,17 +138,29 @@ func (h *History) IsNodeSilent(node string) bool {
 	return h.nodes[node] != nil && h.nodes[node].silent
 }
 
-func (n *nodeHistory) isMeasured() bool { return !n.silent && len(n.intervals) > 0 }
+func (n *nodeHistory) isMeasured() bool {
+	return !n.silent && len(n.intervals) > 0 && n.intervals[len(n.intervals)-1].isInWindow()
+}
+
+func (in *interval) isInWindow() bool { return in.refusals != nil }
+
+// dropDetails takes the interval out of the rate window.
+func (in *interval) dropDetails() {
+	in.refusals = nil
+	for key, d := range in.calls {
+		in.calls[key] = delta{calls: d.calls, failed: d.failed, bytes: d.bytes}
+	}
+}
 
 func (n *nodeHistory) addInterval(end time.Time, calls map[Flow]Call, refusals map[Refusal]uint64) {
-	if last := len(n.intervals) - 1; last < 0 || n.at.Sub(n.intervals[last].start) >= SeriesStep {
+	if last := len(n.intervals) - 1; last < 0 || !n.intervals[last].isInWindow() || n.at.Sub(n.intervals[last].start) >= SeriesStep {
 		n.intervals = append(n.intervals, interval{start: n.at, calls: map[unique.Handle[Flow]]delta{}, refusals: map[Refusal]uint64{}})
 	}
 	in := &n.intervals[len(n.intervals)-1]
 	in.end = end
 	for flow, call := range calls {
 		// Envoy updates histograms less often than counters, so durations may arrive without calls.
-		if d := subtractCall(call, n.calls[flow]); d.calls+d.forwarded > 0 || d.durations != nil {
+		if d := subtractCall(call, n.calls[flow]); d.calls+d.forwarded+d.bytes > 0 || d.durations != nil || d.hasUncountedBytes {
 			key := unique.Make(flow)
 			sum := in.calls[key]
 			sum.add(d)
@@ -138,13 +178,8 @@ func (n *nodeHistory) addInterval(end time.Time, calls map[Flow]Call, refusals m
 func (n *nodeHistory) dropOldData() {
 	n.intervals = slices.DeleteFunc(n.intervals, func(in interval) bool { return n.at.Sub(in.end) >= SeriesLength*SeriesStep })
 	for i := range n.intervals {
-		in := &n.intervals[i]
-		if in.refusals == nil || n.at.Sub(in.end) < RateWindow {
-			continue
-		}
-		in.refusals = nil
-		for key, d := range in.calls {
-			in.calls[key] = delta{calls: d.calls, failed: d.failed}
+		if in := &n.intervals[i]; in.isInWindow() && n.at.Sub(in.end) >= RateWindow {
+			in.dropDetails()
 		}
 	}
 }
@@ -154,25 +189,20 @@ func (n *nodeHistory) selectWindow() (window []interval, seconds float64) {
 	if !n.isMeasured() {
 		return nil, 0
 	}
-	window = n.intervals[slices.IndexFunc(n.intervals, func(in interval) bool { return in.refusals != nil }):]
+	window = n.intervals[slices.IndexFunc(n.intervals, func(in interval) bool { return in.isInWindow() }):]
 	return window, n.at.Sub(window[0].start).Seconds()
 }
 
 // Flows returns the statistics of all flows, summed over the nodes and sorted by Flow.Compare.
 func (h *History) Flows() []Stats {
-	var newest time.Time
-	for _, n := range h.nodes {
-		if n.at.After(newest) {
-			newest = n.at
-		}
-	}
 	sums, hasCalls := map[Flow]*Stats{}, map[Flow]bool{}
 	for _, name := range slices.Sorted(maps.Keys(h.nodes)) {
 		n := h.nodes[name]
-		// A responding node's series ends at its own sample, so that differences between the clocks do not matter.
+		// A responding node's series ends at its own sample, so that differences between the clocks do not matter. A silent
+		// node's series ends in a gap that grows.
 		end := n.at
 		if n.silent {
-			end = newest
+			end = end.Add(time.Since(n.received))
 		}
 		grid := n.buildGrid(end)
 		for flow, call := range n.calls {
@@ -233,7 +263,9 @@ func (n *nodeHistory) measureCall(call Call, grid []weight) Stats {
 	key := unique.Make(call.Flow)
 	for _, w := range grid {
 		d := n.intervals[w.interval].calls[key]
-		s.series[w.point].add(Point{Rate: w.perSecond * float64(d.calls), FailedRate: w.perSecond * float64(d.failed), Known: true})
+		s.series[w.point].add(Point{
+			Rate: w.perSecond * float64(d.calls), FailedRate: w.perSecond * float64(d.failed), ByteRate: w.perSecond * float64(d.bytes), Known: true,
+		})
 	}
 	if window, seconds := n.selectWindow(); seconds > 0 {
 		var sum delta

@@ -113,7 +113,7 @@ func TestTwoSamples(t *testing.T) {
 	}
 }
 
-// A node has no rates before its second sample and while it is silent. Afterward, its calls are spread over the gap.
+// A node has no rates before its second sample and from the time it is silent until it has responded twice.
 // The nodes' clocks may differ, and may be stepped back.
 func TestNodes(t *testing.T) {
 	t.Parallel()
@@ -142,10 +142,15 @@ func TestNodes(t *testing.T) {
 	expect("two samples", summary{Rate: 3, LastPoint: 3, Measured: true, Nodes: 2})
 	h.Add("node1", atSecond(1060), Counters{})
 	add("node2", 5060, 220)
+	h.nodes["node1"].received = time.Now().Add(-50 * time.Second)
 	expect("no response from Envoy", summary{Rate: 2, LastPoint: 2, Measured: true, Incomplete: true, Nodes: 2})
 	add("node1", 1110, 210)
 	h.Retain([]string{"node1"})
-	expect("after the gap", summary{Rate: 1, LastPoint: 1, Measured: true, Nodes: 1})
+	expect("after the gap", summary{Incomplete: true, Nodes: 1})
+	add("node1", 1115, 215)
+	expect("second sample after the gap", summary{Rate: 1, LastPoint: 1, Measured: true, Nodes: 1})
+	add("node1", 9000, 9000)
+	expect("the reader was suspended", summary{Incomplete: true, Nodes: 1})
 	add("node1", 500, 220)
 	add("node1", 510, 260)
 	expect("clock stepped back", summary{Rate: 4, LastPoint: 4, Measured: true, Nodes: 1})

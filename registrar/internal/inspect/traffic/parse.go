@@ -65,6 +65,9 @@ func buildCounters(families map[string]*dto.MetricFamily, include func(labels) b
 	}
 	each("portolan_open_connections", func(c *Call, _ labels, m *dto.Metric) { c.Open += int(m.GetGauge().GetValue()) })
 	each("portolan_connection_sent_bytes_total", func(c *Call, _ labels, m *dto.Metric) { c.SentBytes += readCounter(m) })
+	for _, direction := range []string{"sent", "received"} {
+		each("portolan_connection_"+direction+"_bytes_total", func(c *Call, _ labels, m *dto.Metric) { c.ClosedBytes += readCounter(m) })
+	}
 	each("portolan_delayed_connections_total", func(c *Call, _ labels, m *dto.Metric) { c.Delayed += readCounter(m) })
 	each("portolan_request_duration_seconds", func(c *Call, _ labels, m *dto.Metric) { c.addDurations(m) })
 	refusals := slices.Concat(listLimitRefusals(families, include), addStoppedInTCP(calls, families, include))

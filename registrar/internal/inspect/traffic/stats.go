@@ -33,6 +33,9 @@ type Stats struct {
 
 	// hasRawTCP and hasHTTP say which kinds of flows have calls or open connections.
 	hasRawTCP, hasHTTP bool
+	// byteRate lacks some connections if hasUncountedBytes is set.
+	byteRate          float64
+	hasUncountedBytes bool
 
 	rate, failedRate, forwardedRate float64
 	failures                        map[outcome.Failure]float64
@@ -43,20 +46,21 @@ type Stats struct {
 	series    [SeriesLength]Point
 }
 
-// Point holds the calls and the failed calls per second during one SeriesStep.
+// Point holds the calls, the failed calls and the bytes of raw TCP per second during one SeriesStep.
 type Point struct {
-	Rate, FailedRate float64
+	Rate, FailedRate, ByteRate float64
 	// Known is false if no node was measured at that time.
 	Known bool
 }
 
 func (p *Point) add(o Point) {
-	*p = Point{Rate: p.Rate + o.Rate, FailedRate: p.FailedRate + o.FailedRate, Known: p.Known || o.Known}
+	*p = Point{Rate: p.Rate + o.Rate, FailedRate: p.FailedRate + o.FailedRate, ByteRate: p.ByteRate + o.ByteRate, Known: p.Known || o.Known}
 }
 
 func (s *Stats) setRates(d delta, seconds float64) {
 	s.rate, s.failedRate = float64(d.calls)/seconds, float64(d.failed)/seconds
 	s.Recent, s.forwardedRate = d.calls, float64(d.forwarded)/seconds
+	s.byteRate, s.hasUncountedBytes = float64(d.bytes)/seconds, d.hasUncountedBytes
 	if s.rate > 0 || s.Open > 0 {
 		s.hasRawTCP, s.hasHTTP = s.IsRawTCP(), !s.IsRawTCP()
 		s.Peers = AddNames(nil, s.Peer)
@@ -87,6 +91,8 @@ func (s *Stats) Add(o Stats) {
 	s.Measured, s.Incomplete, s.Uncounted = s.Measured || o.Measured, s.Incomplete || o.Incomplete, s.Uncounted || o.Uncounted
 	s.Nodes, s.Peers = AddNames(s.Nodes, o.Nodes...), AddNames(s.Peers, o.Peers...)
 	s.hasRawTCP, s.hasHTTP = s.hasRawTCP || o.hasRawTCP, s.hasHTTP || o.hasHTTP
+	s.hasUncountedBytes = s.hasUncountedBytes || o.hasUncountedBytes
+	s.byteRate += o.byteRate
 	s.rate += o.rate
 	s.failedRate += o.failedRate
 	s.forwardedRate += o.forwardedRate
@@ -114,6 +120,15 @@ func AddNames(sorted []string, names ...string) []string {
 
 // Rate returns the completed requests and closed connections per second.
 func (s Stats) Rate() float64 { return s.rate }
+
+// ByteRate returns the bytes per second that raw TCP connections carry in both directions.
+func (s Stats) ByteRate() float64 { return s.byteRate }
+
+// HasByteRate reports whether the calls include raw TCP, and ByteRate covers all of it.
+func (s Stats) HasByteRate() bool { return s.Measured && s.hasRawTCP && !s.hasUncountedBytes }
+
+// HidesCalls reports whether a Rate of 0 says nothing, because open raw TCP connections can carry any number of requests.
+func (s Stats) HidesCalls() bool { return s.rate == 0 && s.Open > 0 }
 
 // ForwardedRate returns the requests per second that the port's routes sent to other ports.
 func (s Stats) ForwardedRate() float64 { return s.forwardedRate }

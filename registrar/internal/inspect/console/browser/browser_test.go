@@ -148,6 +148,30 @@ func (b browser) saveScreenshot(name string) {
 	}
 }
 
+// saveFullScreenshot is like saveScreenshot, for the page's whole height.
+func (b browser) saveFullScreenshot(name string) {
+	b.Helper()
+	width := evaluate[int64](b, "innerWidth")
+	if err := chromedp.Do(b.ctx, chromedp.EmulateViewport(width, evaluate[int64](b, "document.body.offsetHeight"))); err != nil {
+		b.Fatal(err)
+	}
+	b.saveScreenshot(name)
+}
+
+// navigateBy runs a statement, and waits until another location has loaded.
+func (b browser) navigateBy(statement string) {
+	b.Helper()
+	from := evaluate[string](b, "setTimeout(() => "+statement+"), location.href")
+	wait.Within(b, timeout, func() string {
+		// An evaluation fails if the page is replaced meanwhile.
+		done, err := chromedp.Run(b.ctx, chromedp.Evaluate[bool](fmt.Sprintf(`location.href != %q && document.readyState == "complete"`, from)))
+		if err != nil || !done {
+			return fmt.Sprintf("%s has not left %s: %v", statement, from, err)
+		}
+		return ""
+	})
+}
+
 // waitFor waits until an expression is true.
 func (b browser) waitFor(expression string) {
 	b.Helper()
@@ -342,8 +366,7 @@ func TestKeyboard(t *testing.T) {
 	}
 }
 
-// On a narrow screen only the tables and the map overflow, and they scroll independently. Names and addresses do not
-// wrap.
+// On a narrow screen only the tables and the map overflow, and they scroll independently. Only long names wrap.
 func TestNarrow(t *testing.T) {
 	t.Parallel()
 	long := "a-namespace-of-a-team/" + strings.Repeat("payments", 7)
@@ -368,7 +391,7 @@ func TestNarrow(t *testing.T) {
 			if wide := evaluate[int](b, "document.documentElement.scrollWidth"); wide > int(width) {
 				t.Errorf("%s takes %d of %d pixels", path, wide, width)
 			}
-			if wrapped := evaluate[[]string](b, `[...document.querySelectorAll("code:not(.callers *), .callers .word, td a")].filter(e => { const r = new Range(); r.selectNodeContents(e); return r.getClientRects().length > 1 }).map(e => e.textContent)`); len(wrapped) > 0 {
+			if wrapped := evaluate[[]string](b, `[...document.querySelectorAll("code:not(.callers *), .callers .word, td a")].filter(e => { const r = new Range(); r.selectNodeContents(e); return r.getClientRects().length > 1 && !(e.matches(".name") && e.textContent.length > 12) }).map(e => e.textContent)`); len(wrapped) > 0 {
 				t.Errorf("%s on %d pixels wraps %q", path, width, wrapped)
 			}
 			if width == 360 {

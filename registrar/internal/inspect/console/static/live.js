@@ -90,9 +90,17 @@ document.addEventListener("keydown", event => {
 
 if (location.pathname === "/") {
   search.addEventListener("input", () => {
-    const url = new URL(location);
+    const url = new URL(location), isRefined = !!url.searchParams.get("q");
     url.searchParams.set("q", search.value);
-    history.replaceState(null, "", url);
+    if (!search.value) url.searchParams.delete("q");
+    url.hash = "";
+    // A search adds one entry to the history, however many keys it takes.
+    if (isRefined) history.replaceState(null, "", url);
+    else history.pushState(null, "", url);
     update();
   });
+  search.form.addEventListener("submit", event => event.preventDefault()); // the page already has the results
+  const showQuery = () => { search.value = new URL(location).searchParams.get("q") ?? ""; };
+  addEventListener("pageshow", showQuery);
+  addEventListener("popstate", () => { showQuery(); update(); });
 }
