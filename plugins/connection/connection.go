@@ -95,6 +95,24 @@ func (in Inbound) Reset(timeout time.Duration) (int, error) {
 	if err != nil {
 		return 0, err
 	}
+	return d.resetWhenIdle(open, timeout)
+}
+
+// ResetWhenIdle is like Inbound.Reset for accepted connections that List returned.
+func ResetWhenIdle(path string, connections []Open, timeout time.Duration) (int, error) {
+	d, err := openDiag(path)
+	if err != nil {
+		return 0, err
+	}
+	defer d.close()
+	open := make([]socket, len(connections))
+	for i, c := range connections {
+		open[i] = c.socket
+	}
+	return d.resetWhenIdle(open, timeout)
+}
+
+func (d diag) resetWhenIdle(open []socket, timeout time.Duration) (int, error) {
 	count := 0
 	for begin := time.Now(); ; time.Sleep(pollInterval) {
 		var busy []socket
@@ -115,7 +133,7 @@ func (in Inbound) Reset(timeout time.Duration) (int, error) {
 				count++
 			case errors.Is(err, unix.ENOENT): // it was already closed
 			default:
-				return count, fmt.Errorf("reset a connection in %s: %w", in.Path, err)
+				return count, fmt.Errorf("reset a connection in %s: %w", d.path, err)
 			}
 		}
 		if open = busy; len(open) == 0 {

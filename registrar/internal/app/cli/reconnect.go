@@ -17,6 +17,7 @@ import (
 func NewReconnectCommand(s process.Streams) *cobra.Command {
 	var o report.ReconnectOptions
 	var socket string
+	var onlyRaw bool
 	cmd := &cobra.Command{
 		Use: report.ReconnectUsage, Short: report.ReconnectSummary, Args: cobra.MaximumNArgs(1),
 		Long: report.ReconnectHelp + "\n\nIt covers only the pods of this node. In a cluster, use `kubectl portolan reconnect`.",
@@ -26,6 +27,7 @@ func NewReconnectCommand(s process.Streams) *cobra.Command {
 			}
 			query := url.Values{"namespace": {o.Namespace}, "client": {o.Client}, "reset": {strconv.FormatBool(!o.DryRun)}}
 			query.Set("outdated", strconv.FormatBool(o.Outdated))
+			query.Set("only-raw", strconv.FormatBool(onlyRaw))
 			var result status.BypassReport
 			if _, err := adminclient.FetchJSON(cmd.Context(), socket, status.ReconnectPath+"?"+query.Encode(), &result); err != nil {
 				return err
@@ -34,6 +36,7 @@ func NewReconnectCommand(s process.Streams) *cobra.Command {
 		},
 	}
 	o.AddFlags(cmd)
+	cmd.Flags().BoolVar(&onlyRaw, "only-raw", false, "with --outdated, select only the raw TCP connections to HTTP ports")
 	cmd.Flags().StringVar(&socket, "admin-socket", flags.DefaultAdminSocket, "the registrar's admin socket")
 	return cmd
 }

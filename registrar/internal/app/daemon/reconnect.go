@@ -21,7 +21,10 @@ func (d *daemon) newBypassFinder() bypass.Finder {
 }
 
 func (d *daemon) newOutdatedFinder() outdated.Finder {
-	return outdated.Finder{Envoys: d.handover, Pods: d.pods.Pods, FindWorkload: d.newBypassFinder().FindWorkload}
+	return outdated.Finder{
+		Envoys: d.handover, Pods: d.pods.Pods, FindWorkload: d.newBypassFinder().FindWorkload,
+		LookupAddress: d.publisher.Kube().LookupAddress, Destinations: d.capture.Destinations,
+	}
 }
 
 // latePlaintext implements attach.Plaintext.
@@ -45,15 +48,16 @@ func (p latePlaintext) TakeNewDestinations() map[netip.AddrPort]time.Time {
 
 func (d *daemon) handleReconnect(w http.ResponseWriter, r *http.Request) {
 	selector := bypass.Selector{Namespace: r.FormValue("namespace"), Client: r.FormValue("client")}
+	ofOutdated := outdated.Selector{Selector: selector, OnlyRaw: r.FormValue("only-raw") == "true"}
 	isOutdated, isDryRun := r.FormValue("outdated") == "true", r.FormValue("reset") != "true"
 	// A working connection must not be reset while a new one would fail, and without the Services the list would be empty.
 	switch problem := cmp.Or(d.publisher.Missing(), d.publisher.Kube().Problem()); {
 	case problem != "":
 		process.WriteJSON(w, status.BypassReport{Problems: []string{"skipped the pods on " + d.cfg.Mesh.Node + ": " + problem}})
 	case isOutdated && isDryRun:
-		process.WriteJSON(w, d.newOutdatedFinder().List(r.Context(), selector))
+		process.WriteJSON(w, d.newOutdatedFinder().List(r.Context(), ofOutdated))
 	case isOutdated:
-		report := d.newOutdatedFinder().Reset(r.Context(), selector)
+		report := d.newOutdatedFinder().Reset(r.Context(), ofOutdated)
 		for _, o := range report.Outdated {
 			d.log.Info("reset outdated connections on request", "pod", o.FormatPod(), "path", o.Path, "connections", o.Connections)
 		}

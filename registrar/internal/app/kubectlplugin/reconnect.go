@@ -25,25 +25,32 @@ type reconnectOptions struct {
 	node string
 }
 
-// completeScope lets --node alone select all namespaces, and refuses to reset the mesh connections of many workloads on all nodes.
+// completeScope lets --node alone select all namespaces, and refuses to reset the mesh connections of the whole cluster.
 func (o *reconnectOptions) completeScope(args []string) error {
 	o.node = strings.TrimPrefix(o.node, "node/")
 	if o.node != "" && o.Namespace == "" && len(args) == 0 {
 		o.AllNamespaces = true
 	}
-	if o.Outdated && !o.DryRun && o.node == "" && cmp.Or(args...) == "" {
-		return errors.New("--outdated resets one workload or one node at a time: add CLIENT or --node NODE, or list the connections with --dry-run")
+	if o.Outdated && !o.DryRun && o.node == "" && o.AllNamespaces && cmp.Or(args...) == "" {
+		return errors.New("--outdated resets one namespace, workload or node at a time: use -n NAMESPACE or --node NODE, or list the connections with --dry-run")
 	}
 	return nil
+}
+
+// selectsOnlyRaw reports whether --outdated covers a namespace on all nodes. Resetting all connections of its old Envoys
+// concurrently could cost a database its quorum.
+func (o *reconnectOptions) selectsOnlyRaw() bool {
+	return o.Outdated && o.node == "" && o.Client == "" && !o.AllNamespaces
 }
 
 func newReconnectCommand(s process.Streams, c *kubectl.Cluster) *cobra.Command {
 	var o reconnectOptions
 	cmd := &cobra.Command{
-		Use: report.ReconnectUsage, Short: report.ReconnectSummary, Long: report.ReconnectHelp + "\n\nCLIENT can also be any WORKLOAD that selects the pods of only one workload.\n" + workloadHelp,
+		Use: report.ReconnectUsage, Short: report.ReconnectSummary, Long: report.ReconnectHelp + "\n\nWithout CLIENT or --node, --outdated resets only the raw TCP connections to HTTP ports.\n" +
+			"CLIENT can also be any WORKLOAD that selects the pods of only one workload.\n" + workloadHelp,
 		Args: cobra.MaximumNArgs(1),
 		Example: "  kubectl portolan reconnect -A --dry-run\n  kubectl portolan reconnect -n shop deploy/checkout\n" +
-			"  kubectl portolan reconnect --outdated -n shop sts/db\n  kubectl portolan reconnect --outdated --node node1",
+			"  kubectl portolan reconnect --outdated -n shop\n  kubectl portolan reconnect --outdated -n shop sts/db\n  kubectl portolan reconnect --outdated --node node1",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := o.completeScope(args); err != nil {
 				return err
@@ -121,6 +128,9 @@ func reconnectCluster(ctx context.Context, c *kubectl.Cluster, o reconnectOption
 	if o.Outdated { // v0.6.0 does not know the flag
 		command = append(command, "--outdated")
 	}
+	if o.selectsOnlyRaw() {
+		command = append(command, "--only-raw")
+	}
 	ask := func(node kubectl.Node, client string) (r status.BypassReport) {
 		if node.Problem != "" {
 			return status.BypassReport{Problems: []string{node.Problem}}
@@ -139,7 +149,7 @@ func reconnectCluster(ctx context.Context, c *kubectl.Cluster, o reconnectOption
 	})
 	for _, r := range slices.Concat(reports...) {
 		all.Pods, all.Found, all.Problems = all.Pods+r.Pods, append(all.Found, r.Found...), append(all.Problems, r.Problems...)
-		all.Outdated = append(all.Outdated, r.Outdated...)
+		all.Outdated, all.Kept = append(all.Outdated, r.Outdated...), all.Kept+r.Kept
 	}
 	return all, nil
 }

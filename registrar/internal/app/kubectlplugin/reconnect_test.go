@@ -16,6 +16,8 @@ func TestReconnect(t *testing.T) {
 	echo '{"pods": 1, "found": [{"namespace": "shop", "pod": "web-1", "service": "shop/db", "address": "10.96.0.1:80", "connections": 2}]}' ;;
 *registrar-a*"--all-namespaces=true --dry-run=false --outdated"|*"--dry-run=false --outdated sts/db"|*"--dry-run=true --outdated")
 	echo '{"pods": 1, "outdated": [{"namespace": "shop", "pod": "db-0", "path": "old Envoy dataplane-a", "connections": 3}]}' ;;
+*"--namespace=shop --all-namespaces=false --dry-run="*" --outdated --only-raw")
+	echo '{"pods": 1, "kept": 3, "outdated": [{"namespace": "shop", "pod": "web-1", "path": "raw TCP to shop/api:80", "connections": 1}]}' ;;
 *) echo '{}' ;;
 esac`
 	for _, tt := range []struct {
@@ -30,9 +32,10 @@ esac`
 		{"-n shop deploy/--all", 1, `cannot select "deploy/--all"`},
 		{"--outdated --node node/node1", 0, "old Envoy dataplane-a  3\nreset 3 outdated connections after inspecting 1 pod\n"},
 		{"--outdated -n shop sts/db", 0, "\nreset 6 outdated"},
-		{"--outdated -n shop --dry-run", 0, "would reset 6 outdated"},
-		{"--outdated -n shop", 1, "one workload or one node at a time"},
-		{"--outdated -A", 1, "one workload or one node at a time"},
+		{"--outdated -A --dry-run", 2, "would reset 3 outdated"},
+		{"--outdated -n shop --dry-run", 0, "would reset 2 outdated"},
+		{"--outdated -n shop", 0, "\nreset 2 outdated connections after inspecting 2 pods\nkept 6 connections of old Envoys"},
+		{"--outdated -A", 1, "one namespace, workload or node at a time"},
 		{"--outdated --node node3", 1, `--node "node3" is no node of the mesh`},
 		{"--outdated --node node1 -n shpo", 1, "(all pods in shpo on node1)"},
 		{"", 1, "either -n NAMESPACE or -A"},

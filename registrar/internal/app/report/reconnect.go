@@ -26,7 +26,8 @@ with mutual TLS. Requests in progress on these connections fail. Other connectio
 CLIENT is POD, deploy/NAME, sts/NAME or ds/NAME. The default is every pod of the namespace.
 
 With --outdated, it instead resets the connections to and from the pods that still use an old Envoy, or that still use
-Envoy although the pod has lost the label.
+Envoy although the pod has lost the label. It also resets the pods' raw TCP connections to ports that have since been
+marked as HTTP. Without CLIENT, that includes other namespaces' connections to the ports of this namespace.
 
 Exit status: 0 on success, 2 when the connections of a pod or a node could not be listed or reset, 1 on other errors.`
 )
@@ -48,7 +49,7 @@ func (o *ReconnectOptions) AddFlags(cmd *cobra.Command) {
 	cmd.Flags().StringVarP(&o.Namespace, "namespace", "n", "", "namespace of the client pods")
 	cmd.Flags().BoolVarP(&o.AllNamespaces, "all-namespaces", "A", false, "select the client pods of all namespaces")
 	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "only list the connections")
-	cmd.Flags().BoolVar(&o.Outdated, "outdated", false, "select the connections that use an outdated path, such as an old Envoy, instead of plaintext")
+	cmd.Flags().BoolVar(&o.Outdated, "outdated", false, "select the connections that use an outdated path, such as an old Envoy or raw TCP to an HTTP port, instead of plaintext")
 	o.output.AddFlag(cmd)
 }
 
@@ -110,5 +111,8 @@ func (o *ReconnectOptions) printTable(w io.Writer, r status.BypassReport) error 
 		verb = "would reset"
 	}
 	fmt.Fprintf(t, "%s %s after inspecting %s\n", verb, text.FormatCount(count, noun), text.FormatCount(r.Pods, "pod"))
+	if r.Kept > 0 {
+		fmt.Fprintf(t, "kept %s of old Envoys, or of pods that have lost the label: to reset those, add CLIENT or --node NODE\n", text.FormatCount(r.Kept, "connection"))
+	}
 	return t.Flush()
 }

@@ -149,6 +149,16 @@ func (t *Table) Read() (entries map[netip.AddrPort]model.Destination, err error)
 	return entries, err
 }
 
+// Find returns one entry, or model.NotCaptured. It opens the table if necessary.
+func (t *Table) Find(at netip.AddrPort) (model.Destination, error) {
+	var value uint32
+	err := t.withMap(func(m *ebpf.Map) error { return m.Lookup(new(encodeKey(at)), &value) })
+	if err != nil && !errors.Is(err, ebpf.ErrKeyNotExist) {
+		return model.NotCaptured, fmt.Errorf("look up %s in the BPF map: %w", at, err)
+	}
+	return model.Destination(value), nil
+}
+
 func (t *Table) withMap(fn func(*ebpf.Map) error) error {
 	t.writing.Lock()
 	defer t.writing.Unlock()

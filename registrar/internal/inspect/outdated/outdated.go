@@ -1,5 +1,5 @@
 // Package outdated finds and resets the connections that Envoy would carry differently, or not at all, if they were opened
-// again: those of an old Envoy, and those of a pod that has left the mesh.
+// again: those of an old Envoy, those of a pod that has left the mesh, and raw TCP to a port that has become HTTP.
 package outdated
 
 import (
@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net/netip"
 	"slices"
 	"sync"
 
@@ -17,6 +18,7 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/bypass"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/inbound"
 )
@@ -32,7 +34,17 @@ type Finder struct {
 	Envoys Envoys
 	Pods   func() []model.Pod
 	// FindWorkload is bypass.Finder.FindWorkload.
-	FindWorkload func(model.Pod) string
+	FindWorkload  func(model.Pod) string
+	LookupAddress func(netip.Addr) (services.AddressView, bool)
+	Destinations  Destinations
+}
+
+// Selector selects connections by their pod. The zero value includes the ingress.
+type Selector struct {
+	bypass.Selector
+
+	// OnlyRaw selects only the raw TCP connections to HTTP ports. The report counts the others as kept.
+	OnlyRaw bool
 }
 
 // DescribeOldEnvoys returns the old Envoys, the oldest first.
@@ -54,13 +66,13 @@ func (f Finder) DescribeOldEnvoys(ctx context.Context) (out []status.OldEnvoy) {
 	return out
 }
 
-// List returns the connections of the selected pods. An empty selector includes the ingress.
-func (f Finder) List(ctx context.Context, s bypass.Selector) status.BypassReport {
+// List returns the connections of the selected pods.
+func (f Finder) List(ctx context.Context, s Selector) status.BypassReport {
 	return f.visitGroups(ctx, s, func(group) error { return nil })
 }
 
 // Reset is like List, and resets the connections.
-func (f Finder) Reset(ctx context.Context, s bypass.Selector) status.BypassReport {
+func (f Finder) Reset(ctx context.Context, s Selector) status.BypassReport {
 	return f.visitGroups(ctx, s, group.reset)
 }
 
@@ -68,29 +80,46 @@ func (f Finder) Reset(ctx context.Context, s bypass.Selector) status.BypassRepor
 type group struct {
 	handover.Connections
 
-	// oldEnvoy is a name, or empty for a pod that has left the mesh.
+	// oldEnvoy is a name, and target is set for raw TCP to an HTTP port. A pod that has left the mesh has neither.
 	oldEnvoy string
+	target   rawTarget
 }
 
 func (g group) describePath() string {
-	if g.oldEnvoy == "" {
-		return "Envoy, after leaving the mesh"
+	switch {
+	case g.oldEnvoy != "":
+		return "old Envoy " + g.oldEnvoy
+	case g.target != rawTarget{}:
+		return "raw TCP to " + g.target.text
 	}
-	return "old Envoy " + g.oldEnvoy
+	return "Envoy, after leaving the mesh"
 }
 
-// reset spares the requests of a pod that has left. An old Envoy needs no such care, because it closes each HTTP connection
+// reset spares the requests in progress. An old Envoy needs no such care, because it closes each HTTP connection
 // after its response.
 func (g group) reset() error {
 	if g.oldEnvoy != "" {
 		return g.ResetAll()
 	}
-	return inbound.CutBetweenRequests(g.Pod.Netns, g.Pod.Services.ListPorts(), g.Accepted, g.Dialed)
+	return inbound.CutBetweenRequests(g.Pod.Netns, g.Accepted, g.Dialed)
 }
 
 // visitGroups lists all groups before it visits one, because a reset can close another pod's connections.
-func (f Finder) visitGroups(ctx context.Context, s bypass.Selector, visit func(group) error) (report status.BypassReport) {
-	groups := f.listGroups(ctx, s, &report)
+func (f Finder) visitGroups(ctx context.Context, s Selector, visit func(group) error) (report status.BypassReport) {
+	groups := f.listRawGroups(s.Selector, &report)
+	isRaw := map[uint32]bool{} // by inode, because an old Envoy can hold such connections too
+	for _, g := range groups {
+		for _, o := range g.Accepted {
+			isRaw[o.Inode()] = true
+		}
+	}
+	for _, g := range f.listGroups(ctx, s.Selector, &report) {
+		if g.Accepted = slices.DeleteFunc(g.Accepted, func(o connection.Open) bool { return isRaw[o.Inode()] }); s.OnlyRaw {
+			report.Kept += len(g.ListStreams())
+		} else {
+			groups = append(groups, g)
+		}
+	}
 	errs := make([]error, len(groups))
 	var visiting sync.WaitGroup // each may wait for a pause
 	for i, g := range groups {
@@ -107,7 +136,7 @@ func (f Finder) visitGroups(ctx context.Context, s bypass.Selector, visit func(g
 	return report
 }
 
-// listGroups adds the inspected pods and its problems to the report.
+// listGroups returns the groups of old Envoys, and of pods that have left. It adds the inspected pods and its problems to the report.
 func (f Finder) listGroups(ctx context.Context, s bypass.Selector, report *status.BypassReport) (groups []group) {
 	listed := map[uint32]bool{} // by inode, because a pod that has left can also hold an old Envoy
 	for _, e := range f.Envoys.ListOld() {
@@ -117,7 +146,7 @@ func (f Finder) listGroups(ctx context.Context, s bypass.Selector, report *statu
 		}
 		for _, c := range all {
 			if s == (bypass.Selector{}) || c.Pod != nil && s.Selects(*c.Pod, f.FindWorkload(*c.Pod)) {
-				groups = append(groups, group{c, admin.Socket(e.Admin).Name()})
+				groups = append(groups, group{Connections: c, oldEnvoy: admin.Socket(e.Admin).Name()})
 			}
 			for _, o := range c.Accepted {
 				listed[o.Inode()] = true

@@ -32,6 +32,8 @@ type BypassReport struct {
 	Found []Bypass `json:"found,omitempty"`
 	// Outdated replaces Found in the report of `reconnect --outdated`.
 	Outdated []Outdated `json:"outdated,omitempty"`
+	// Kept counts the outdated connections that are reset only for one workload or one node at a time.
+	Kept int `json:"kept,omitempty"`
 	// Problems name the pods and nodes whose connections are missing.
 	Problems []string `json:"problems,omitempty"`
 }

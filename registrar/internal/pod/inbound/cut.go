@@ -43,15 +43,14 @@ func Cut(path string, connections, dialed []connection.Open) (int, error) {
 	return count, nil
 }
 
-// CutBetweenRequests is like Cut for all connections to some local ports. It first gives each one up to pauseTimeout to
-// complete its request.
-func CutBetweenRequests(path string, ports []uint16, connections, dialed []connection.Open) error {
+// CutBetweenRequests is like Cut for accepted connections. It first gives each one up to pauseTimeout to complete its request.
+func CutBetweenRequests(path string, connections, dialed []connection.Open) error {
 	if len(connections) == 0 {
 		return nil
 	}
 	// Cut repeats both steps, and reports their errors. It also resets the connections that are half-closed.
 	if replaceFIN(path, dialed) == nil {
-		_, _ = connection.Inbound{Path: path, Ports: ports}.Reset(pauseTimeout)
+		_, _ = connection.ResetWhenIdle(path, connections, pauseTimeout)
 	}
 	_, err := Cut(path, connections, dialed)
 	return err
