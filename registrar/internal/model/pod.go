@@ -94,6 +94,14 @@ type Pod struct {
 // ReportedName returns the pod's name in the metrics of Kubernetes Services and in reports about access rules.
 func (p Pod) ReportedName() string { return cmp.Or(p.Services.ReportedName(), p.Service.Name) }
 
+// ListCountedNames returns the names under which Envoy counts the pod's calls: ReportedName, and the service of its mesh hostname.
+func (p Pod) ListCountedNames() []string {
+	if p.Unnamed {
+		return []string{p.ReportedName()}
+	}
+	return slices.Compact([]string{p.ReportedName(), p.Service.Name})
+}
+
 // HasRecord reports whether the pod is published in the registry.
 func (p Pod) HasRecord() bool { return len(p.Ports) > 0 || p.Services.HasListeners() }
 

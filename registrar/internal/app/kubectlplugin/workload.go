@@ -75,9 +75,9 @@ type podNames struct {
 	pod *corev1.Pod
 	// owner is the pod's workload as a command takes it, or else the pod.
 	owner string
-	// name is the pod's main name, which tables and keys use.
-	name    string
-	account string
+	// name is the pod's name in tables. main differs from it for a component, and then selects all components.
+	name, main string
+	account    string
 }
 
 // listNames returns the names of the pods that have not finished.
@@ -93,7 +93,8 @@ func (f podFinder) listNames(ctx context.Context, pods []corev1.Pod) (names []po
 	for i := range pods {
 		if p := &pods[i]; !hasFinished(*p) {
 			w := admission.ResolveOptIn(manifest.ConvertPod(p), admission.ReadPodSwitches(p.Labels, p.Annotations), switches)
-			names = append(names, podNames{pod: p, owner: formatOwner(p), name: admission.PredictPod(w).ReportedName(), account: w.Account})
+			pod := admission.PredictPod(w)
+			names = append(names, podNames{pod: p, owner: formatOwner(p), name: pod.ReportedName(), main: pod.Service.Name, account: w.Account})
 		}
 	}
 	return names
@@ -157,7 +158,7 @@ func (f podFinder) search(ctx context.Context, ref workloadRef, missing error) (
 	}
 	all := f.listNames(ctx, list.Items)
 	s.pods = filterPods(all, func(n podNames) bool {
-		return n.owner == s.target || "sa/"+n.account == s.target || n.name == s.target
+		return n.owner == s.target || "sa/"+n.account == s.target || n.name == s.target || n.main == s.target
 	})
 	if ref.Kind == "" {
 		err = s.compareMeanings(ctx, all)
@@ -206,7 +207,7 @@ func suggestWorkloads(all []podNames, name string) string {
 		func(other string) bool { return setting.IsTypo(other, name) },
 	} {
 		meant := listOwners(filterPods(all, func(n podNames) bool {
-			return slices.ContainsFunc([]string{path.Base(n.owner), n.name, n.account, n.pod.Name}, isMeant)
+			return slices.ContainsFunc([]string{path.Base(n.owner), n.name, n.main, n.account, n.pod.Name}, isMeant)
 		}))
 		if len(meant) > 0 {
 			return ": write " + strings.Join(meant[:min(len(meant), text.MaxNamed)], " or ")

@@ -136,7 +136,7 @@ func (o *AccessOptions) SelectServices(report audit.Report) (audit.Report, error
 	var others []string
 	report.Services = slices.DeleteFunc(slices.Clone(report.Services), func(s audit.Service) bool {
 		others = append(others, s.Name)
-		return o.Service != "" && s.Name != o.Service
+		return !o.buildSelection().IncludesName(s.Name)
 	})
 	if len(report.Services) > 0 || o.Service == "" && !o.propose {
 		return report, nil

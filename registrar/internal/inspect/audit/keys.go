@@ -12,6 +12,8 @@ import (
 type KeyChoice struct {
 	// Names are the pod's names in order of precedence, up to the last name that has a key. There is at least one.
 	Names []PodName `json:"names"`
+	// Main is the pod's first name that is not a component's. A node of v0.6.0 omits it.
+	Main string `json:"main,omitempty"`
 }
 
 // PodName is a name by which a key can select a pod.

@@ -1,6 +1,7 @@
 package audit
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -22,6 +23,8 @@ type Proposal struct {
 	Since     time.Time `json:"since,omitzero"`
 	// Parents are the services whose routes lead to this service, and whose proposals the rule follows.
 	Parents []string `json:"parents,omitempty"`
+	// Components are the components with this shared name, whose callers the rule admits too.
+	Components []string `json:"components,omitempty"`
 	// Key and Value are the Namespace's annotation, and Command is the shell command that sets it. They are empty if
 	// nobody called, or if the callers do not fit into a rule.
 	Key     string `json:"key,omitempty"`
@@ -37,7 +40,7 @@ type Proposal struct {
 	Warnings []string `json:"warnings,omitempty"`
 }
 
-// Propose returns a proposal for each service. kubectlFlags select the cluster in the commands.
+// Propose returns a proposal for each service, and for the name that components share. kubectlFlags select the cluster in the commands.
 func (r Report) Propose(now time.Time, kubectlFlags ...string) []Proposal {
 	all, ordered := drafts{}, make([]*draft, len(r.Services))
 	for i, s := range r.Services {
@@ -50,7 +53,12 @@ func (r Report) Propose(now time.Time, kubectlFlags ...string) []Proposal {
 		all[model.ServiceKey{Namespace: s.Namespace, Name: s.Name}] = ordered[i]
 	}
 	all.passToBackends(r.Routes)
+	ordered = append(ordered, all.addSharedKeys(ordered)...)
+	slices.SortFunc(ordered, func(a, b *draft) int {
+		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Service, b.Service))
+	})
 	for _, d := range ordered {
+		d.warnOfComponentKeys()
 		d.addCommand(kubectlFlags)
 	}
 	all.warnOfGaps(r.Routes)

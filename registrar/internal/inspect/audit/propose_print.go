@@ -121,6 +121,10 @@ func (p Proposal) listEffects() (notes []string) {
 	if len(p.Parents) > 0 {
 		notes = append(notes, "routes lead here from "+text.JoinNames(p.Parents)+", so the rule follows that proposal")
 	}
+	if len(p.Components) > 0 {
+		notes = append(notes, "admits the callers of "+strings.Join(p.Components, ", ")+
+			"; it decides for those that have no key of their own, and for all of them on nodes of v0.6.0")
+	}
 	if len(p.ClosedPorts) > 0 {
 		notes = append(notes, "closes these ports, which had no callers: "+strings.ReplaceAll(strings.Trim(fmt.Sprint(p.ClosedPorts), "[]"), " ", ", "))
 	}

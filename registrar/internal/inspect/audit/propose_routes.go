@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/portolan-mesh/portolan/api/access"
+	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/routeaccess"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -13,7 +14,12 @@ import (
 type Selection struct{ Namespace, Service string }
 
 func (s Selection) includes(key model.ServiceKey) bool {
-	return (s.Namespace == "" || s.Namespace == key.Namespace) && (s.Service == "" || s.Service == key.Name)
+	return (s.Namespace == "" || s.Namespace == key.Namespace) && s.IncludesName(key.Name)
+}
+
+// IncludesName reports whether a service's name is selected. A shared name selects all its components.
+func (s Selection) IncludesName(name string) bool {
+	return s.Service == "" || s.Service == name || s.Service == annotation.CutComponent(name)
 }
 
 // listSelectedRoutes returns the routed ports whose parent is selected.
@@ -34,10 +40,15 @@ func (r Report) addBackends(s Selection) func(model.ServiceKey) bool {
 	return func(key model.ServiceKey) bool { return s.includes(key) || isBackend[key] }
 }
 
-// SelectProposals returns the proposals for the selected services, and for the backends and mirrors of their routes.
+// SelectProposals returns the proposals for the selected services, for the backends and mirrors of their routes, and for the
+// names that they share with other components.
 func (r Report) SelectProposals(proposals []Proposal, s Selection) []Proposal {
 	isWanted := r.addBackends(s)
-	return slices.DeleteFunc(proposals, func(p Proposal) bool { return !isWanted(model.ServiceKey{Namespace: p.Namespace, Name: p.Service}) })
+	return slices.DeleteFunc(proposals, func(p Proposal) bool {
+		return !slices.ContainsFunc(append(slices.Clip(p.Components), p.Service), func(name string) bool {
+			return isWanted(model.ServiceKey{Namespace: p.Namespace, Name: name})
+		})
+	})
 }
 
 // FollowRoutes adds the other namespaces on which the selected proposals depend: the namespaces of the backends, and of their

@@ -106,7 +106,7 @@ func (c *Check) planIngressTests(all []status.KubeService, recent []traffic.Rece
 }
 
 func isCallerOf(p model.Pod, flow traffic.Flow) bool {
-	return flow.Caller == p.Namespace+"/"+p.Service.Name || flow.Caller == p.Namespace+"/"+p.ReportedName()
+	return slices.ContainsFunc(p.ListCountedNames(), func(name string) bool { return flow.Caller == p.Namespace+"/"+name })
 }
 
 // diagnoseEgress returns the policies that may keep a local pod from reaching an address outside the cluster.

@@ -253,9 +253,9 @@ func (f Facts) listCompletedCalls(trials trialNames) []observation {
 	// Envoy counts a pod whose mesh name has changed under two names.
 	reportedAs := map[model.ServiceKey][]model.ServiceKey{}
 	for _, p := range f.Pods {
-		counted, key := model.ServiceKey{Namespace: p.Namespace, Name: p.Service.Name}, findService(p.Pod)
-		for _, name := range []model.ServiceKey{counted, key} {
-			if !slices.Contains(reportedAs[name], key) {
+		key := findService(p.Pod)
+		for _, counted := range p.ListCountedNames() {
+			if name := (model.ServiceKey{Namespace: p.Namespace, Name: counted}); !slices.Contains(reportedAs[name], key) {
 				reportedAs[name] = append(reportedAs[name], key)
 			}
 		}

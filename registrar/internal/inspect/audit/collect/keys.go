@@ -1,6 +1,7 @@
 package collect
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
@@ -31,7 +32,8 @@ func ExplainKeys(source annotation.AccessSource, w model.Workload) audit.KeyChoi
 	for len(names) > 1 && names[len(names)-1].Key == audit.KeyNotSet {
 		names = names[:len(names)-1]
 	}
-	return audit.KeyChoice{Names: names}
+	_, others := annotation.SplitNames(source.Names)
+	return audit.KeyChoice{Names: names, Main: cmp.Or(others...)}
 }
 
 // findNameSource returns the value of audit.PodName.Source. A running pod keeps its names, so it may no longer have the source.
