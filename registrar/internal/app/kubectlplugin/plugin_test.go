@@ -21,14 +21,14 @@ import (
 )
 
 // writeKubectl writes a shell script that stands in for kubectl, and returns its path.
-func writeKubectl(t *testing.T, script string) string {
-	t.Helper()
+func writeKubectl(tb testing.TB, script string) string {
+	tb.Helper()
 	// If another test forked now, its child would hold the file open for writing, and running it would fail with ETXTBSY.
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()
-	path := filepath.Join(t.TempDir(), "kubectl")
+	path := filepath.Join(tb.TempDir(), "kubectl")
 	if err := os.WriteFile(path, []byte("#!/bin/sh\n"+script), 0o700); err != nil {
-		t.Fatal(err)
+		tb.Fatal(err)
 	}
 	return path
 }
