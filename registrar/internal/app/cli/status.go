@@ -1,7 +1,9 @@
 package cli
 
 import (
+	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -17,6 +19,7 @@ func NewStatusCommand(s process.Streams) *cobra.Command {
 	var socket string
 	var output report.Format
 	var summary bool
+	var namespaces []string
 	cmd := &cobra.Command{
 		Use:   "status",
 		Short: "print the state of the running registrar",
@@ -25,6 +28,9 @@ func NewStatusCommand(s process.Streams) *cobra.Command {
 			"does not respond or a flag is invalid.",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if len(namespaces) > 0 && (summary || output == report.Text) {
+				return errors.New("--pods-in selects a part of the document: pass -o json or -o yaml, without --summary")
+			}
 			var doc status.Document
 			raw, err := adminclient.FetchJSON(cmd.Context(), socket, status.DocumentPath, &doc)
 			if err != nil {
@@ -33,6 +39,10 @@ func NewStatusCommand(s process.Streams) *cobra.Command {
 			switch {
 			case summary:
 				err = output.Print(s.Out, doc.Summarize(), status.NewCluster([]status.Summary{doc.Summarize()}).Print)
+			case len(namespaces) > 0:
+				doc.Attachments = slices.DeleteFunc(doc.Attachments, func(a status.Attachment) bool { return !slices.Contains(namespaces, a.Namespace) })
+				doc.Services, doc.KubeServices, doc.Routes = nil, nil, nil
+				err = output.Print(s.Out, doc, doc.Print)
 			case output == report.Text:
 				err = doc.Print(s.Out)
 			default:
@@ -47,5 +57,6 @@ func NewStatusCommand(s process.Streams) *cobra.Command {
 	cmd.Flags().StringVar(&socket, "admin-socket", flags.DefaultAdminSocket, "the registrar's admin socket")
 	output.AddFlag(cmd)
 	cmd.Flags().BoolVar(&summary, "summary", false, "count the pods and services instead of listing them")
+	cmd.Flags().StringSliceVar(&namespaces, "pods-in", nil, "with -o json or yaml: omit the services, the routes, and the attachments outside these `namespaces`")
 	return cmd
 }

@@ -130,3 +130,17 @@ func TestStatusTextOfConflicts(t *testing.T) {
 		t.Errorf("names in their column are %q:\n%s", got, services)
 	}
 }
+
+// With --pods-in, the document has only what explain needs to learn the rules of some namespaces' pods.
+func TestStatusPodsIn(t *testing.T) {
+	socket := apptest.ServeStatus(t, status.Document{
+		Ready: true, Attachments: []status.Attachment{{Namespace: "shop", Pod: "kept-1"}, {Namespace: "ops", Pod: "omitted"}, {Namespace: "db", Pod: "kept-2"}},
+		Services: []status.Service{{Name: "omitted"}}, KubeServices: []status.KubeService{{Service: "omitted"}}, Routes: []status.RouteParent{{Service: "omitted"}},
+	})
+	if code, out, errText := registrar.Run("status", "-o", "json", "--pods-in=shop,db", "--admin-socket", socket); code != 0 || strings.Count(out, "kept") != 2 || strings.Contains(out, "omitted") {
+		t.Errorf("exit status %d, %s%s", code, out, errText)
+	}
+	if code, _, errText := registrar.Run("status", "--pods-in=shop", "--admin-socket", socket); code != 1 || !strings.Contains(errText, "pass -o json") {
+		t.Errorf("as text: exit status %d, %s", code, errText)
+	}
+}

@@ -31,8 +31,8 @@ func newAccessCommand(s process.Streams, c *kubectl.Cluster) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if result.HasPlaintext() {
-				pods, err := c.ListPodAddresses(cmd.Context())
+			if clients := result.ListPlaintextClients(); len(clients) > 0 {
+				pods, err := c.FindAddressOwners(cmd.Context(), o.Namespace, clients)
 				if err != nil {
 					fmt.Fprintf(s.Err, "plaintext clients are listed without their pods, and an expected identity may belong to a pod that only inherited the address: %v\n", err)
 				}

@@ -36,6 +36,7 @@ case "$*" in
 *"config view --minify"*) printf shop ;;
 *"get nodes"*) printf '%%s\n' %s ;;
 *"get pods"*) printf 'node1 registrar-a\nnode2 registrar-b\nnode3 registrar-c\n' ;;
+*"get --raw /api/v1/namespaces/shop/pods"*) echo '{}' ;;
 *"get --raw /api/v1/pods"*) echo '{"items": [{"metadata": {"namespace": "ops", "name": "scraper"}, "status": {"podIPs": [{"ip": "10.1.0.7"}]}},
 	{"metadata": {"namespace": "ops", "name": "agent"}, "spec": {"hostNetwork": true}, "status": {"podIPs": [{"ip": "10.1.0.7"}]}}]}' ;;
 *"registrar-a -c registrar -- registrar access -n shop -o json") echo '%s' ;;

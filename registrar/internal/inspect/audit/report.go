@@ -39,11 +39,19 @@ type Report struct {
 	cutoff time.Time
 }
 
-// HasPlaintext reports whether the report lists a plaintext client.
-func (r Report) HasPlaintext() bool {
-	return slices.ContainsFunc(r.Services, func(s Service) bool {
-		return slices.ContainsFunc(s.Ports, func(p Port) bool { return slices.ContainsFunc(p.Callers, Seen.IsPlaintext) })
-	})
+// ListPlaintextClients returns the distinct addresses of the plaintext clients.
+func (r Report) ListPlaintextClients() (addresses []netip.Addr) {
+	for _, s := range r.Services {
+		for _, p := range s.Ports {
+			for _, c := range p.Callers {
+				if c.IsPlaintext() {
+					addresses = append(addresses, c.Caller.Address)
+				}
+			}
+		}
+	}
+	slices.SortFunc(addresses, netip.Addr.Compare)
+	return slices.Compact(addresses)
 }
 
 // IsComplete reports whether no caller is known to be missing.

@@ -15,6 +15,9 @@ import (
 	"sync"
 	"time"
 
+	"k8s.io/apimachinery/pkg/fields"
+
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -71,19 +74,30 @@ const (
 	unknownReady = "Unknown"
 )
 
-// Nodes returns all nodes that should have a registrar. A node that is down gets no Registrar: its pod still counts as
-// running, but a query would only time out.
-func (c *Cluster) Nodes(ctx context.Context) ([]Node, error) {
-	out, err := c.Output(ctx, "get", "nodes", "-l", meshNodes, "-o", `jsonpath={range .items[*]}{.metadata.name} `+nodeReady+`{"\n"}{end}`)
+// maxSelected is the number of nodes up to which a request for each costs less than a list of all.
+const maxSelected = 8
+
+// Nodes returns the nodes that should have a registrar: those with these names, or all without names. A node that is down gets
+// no Registrar: its pod still counts as running, but a query would only time out.
+func (c *Cluster) Nodes(ctx context.Context, names ...string) ([]Node, error) {
+	out, err := listSelected("metadata.name", names, func(selector string) (string, error) {
+		args := []string{"get", "nodes", "-l", meshNodes, "-o", `jsonpath={range .items[*]}{.metadata.name} ` + nodeReady + `{"\n"}{end}`}
+		if selector != "" {
+			args = append(args, "--field-selector", selector)
+		}
+		return c.Output(ctx, args...)
+	})
 	if err != nil {
 		return nil, err
 	}
-	registrars, err := c.Registrars(ctx)
+	registrars, err := c.Registrars(ctx, names...)
 	var nodes []Node
 	for line := range strings.Lines(out) {
 		name, ready, _ := strings.Cut(strings.TrimSpace(line), " ")
 		node := Node{Name: name, Registrar: registrars[name]}
 		switch {
+		case len(names) > 0 && !slices.Contains(names, name):
+			continue
 		case ready == unknownReady:
 			node = newUnavailableNode(name, newNodeDownError(name))
 			node.IsDown = true
@@ -95,16 +109,36 @@ func (c *Cluster) Nodes(ctx context.Context) ([]Node, error) {
 	return nodes, err
 }
 
-// Registrars returns the running registrar pods, by node.
-func (c *Cluster) Registrars(ctx context.Context) (map[string]string, error) {
-	out, err := c.Output(ctx, "get", "pods", "-n", c.Namespace, "-l", "app.kubernetes.io/name=portolan-registrar", "--field-selector", "status.phase=Running",
-		"-o", `jsonpath={range .items[*]}{.spec.nodeName} {.metadata.name}{"\n"}{end}`)
+// Registrars returns the running registrar pods, by node. With nodes, it may omit the others unless one of those nodes has none.
+func (c *Cluster) Registrars(ctx context.Context, nodes ...string) (map[string]string, error) {
+	out, err := listSelected("spec.nodeName", nodes, func(selector string) (string, error) {
+		return c.Output(ctx, "get", "pods", "-n", c.Namespace, "-l", "app.kubernetes.io/name=portolan-registrar",
+			"--field-selector", text.JoinParts(",", "status.phase=Running", selector), "-o", `jsonpath={range .items[*]}{.spec.nodeName} {.metadata.name}{"\n"}{end}`)
+	})
 	pods := map[string]string{}
 	for line := range strings.Lines(out) {
 		node, pod, _ := strings.Cut(strings.TrimSpace(line), " ")
 		pods[node] = pod
 	}
+	if err == nil && len(nodes) <= maxSelected && slices.ContainsFunc(nodes, func(node string) bool { return pods[node] == "" }) {
+		return c.Registrars(ctx) // the advice depends on whether any node has one
+	}
 	return pods, err
+}
+
+// listSelected returns the lines that list prints for a field selector of each value, because a selector cannot name several.
+// If there are no values or too many, it calls list once with an empty selector.
+func listSelected(field string, values []string, list func(selector string) (string, error)) (string, error) {
+	if len(values) == 0 || len(values) > maxSelected {
+		return list("")
+	}
+	outputs, errs := make([]string, len(values)), make([]error, len(values))
+	var all sync.WaitGroup
+	for i, value := range values {
+		all.Go(func() { outputs[i], errs[i] = list(field + "=" + fields.EscapeValue(value)) })
+	}
+	all.Wait()
+	return strings.Join(outputs, ""), cmp.Or(errs...)
 }
 
 // FindRegistrar returns the registrar pod of a node. It fails if the node is down, unless the user lacks permission to read nodes.
@@ -112,7 +146,7 @@ func (c *Cluster) FindRegistrar(ctx context.Context, node string) (string, error
 	var ready string
 	var both sync.WaitGroup // each kubectl run may spend a second logging in
 	both.Go(func() { ready, _ = c.Output(ctx, "get", "node", node, "-o", "jsonpath="+nodeReady) })
-	registrars, err := c.Registrars(ctx)
+	registrars, err := c.Registrars(ctx, node)
 	both.Wait()
 	switch {
 	case err != nil:
@@ -223,9 +257,9 @@ func (c *Cluster) Output(ctx context.Context, args ...string) (string, error) {
 
 // cleanStderr returns the standard error of kubectl or of a remote registrar, without the command prefix and the exit
 // code notice, which would be redundant.
-func cleanStderr(text string) string {
+func cleanStderr(stderr string) string {
 	var lines []string
-	for line := range strings.Lines(strings.TrimSpace(text)) {
+	for line := range strings.Lines(strings.TrimSpace(stderr)) {
 		if !strings.HasPrefix(line, "command terminated with exit code") {
 			lines = append(lines, strings.TrimPrefix(strings.TrimSpace(line), "registrar: "))
 		}

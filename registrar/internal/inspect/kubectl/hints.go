@@ -12,8 +12,8 @@ import (
 
 const (
 	gzipMagic = "\x1f\x8b"
-	// maxDecompressed keeps one node from exhausting the user's memory with a small response. The largest supported mesh needs a
-	// twentieth of it.
+	// maxDecompressed keeps one node from exhausting the user's memory with a small response. The services of the largest
+	// supported mesh need a few megabytes.
 	maxDecompressed = 256 << 20
 )
 
