@@ -31,6 +31,9 @@ const (
 // OutsideRetention is how long a node keeps the counts for an OutsideKey after its last call.
 const OutsideRetention = 24 * time.Hour
 
+// MaxOutsideDetails limits the Addresses of a node's OutsideCalls, and separately their OtherHosts.
+const MaxOutsideDetails = 32
+
 // OutsideKey identifies the calls of one workload to one port outside the mesh.
 type OutsideKey struct {
 	Namespace string `json:"namespace"`
@@ -110,4 +113,23 @@ type OutsideReport struct {
 	Calls []OutsideCalls `json:"calls"`
 	// Problems has a message for each pod whose calls may be missing or unnamed.
 	Problems []string `json:"problems,omitempty"`
+	// Coverage is nil if the open connections were not counted, if the report combines several nodes, or if v0.6.0 wrote it.
+	Coverage *OutsideCoverage `json:"coverage,omitempty"`
+}
+
+// OutsideCoverage says what a node's calls do and do not cover, which an egress policy must take into account.
+type OutsideCoverage struct {
+	// Pods are the selected pods whose calls are being counted, by NAMESPACE/POD.
+	Pods map[string]CountedPod `json:"pods,omitempty"`
+	// Nameservers get the queries of pods that have no nameservers in their spec. Queries are not counted.
+	Nameservers []netip.AddrPort `json:"nameservers,omitempty"`
+	// Truncated lists the selected namespaces that have lost a row within OutsideRetention, because the node had too many.
+	Truncated []string `json:"truncated,omitempty"`
+}
+
+// CountedPod is a pod whose outside calls are being counted.
+type CountedPod struct {
+	Caller string `json:"caller"`
+	// Since is when this registrar started to count the pod's calls.
+	Since time.Time `json:"since"`
 }

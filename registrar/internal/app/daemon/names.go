@@ -27,6 +27,8 @@ type meshNames struct {
 
 	// domain is the mesh domain.
 	domain string
+	// upstreams are the nameservers that mesh DNS uses by default.
+	upstreams []netip.AddrPort
 	// replaced are the host's nameservers if --dns-upstream overrides them.
 	replaced []netip.Addr
 	// searches are this host's search domains.

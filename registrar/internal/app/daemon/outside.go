@@ -47,10 +47,19 @@ func newOutsideTracker(d *daemon) *outside.Tracker {
 	return t
 }
 
-// handleOutside adds the pods that wait to join the mesh to the tracker's report, because the tracker does not know them.
+// listNameservers returns where pods send their queries by default, with and without mesh DNS.
+func (n meshNames) listNameservers() []netip.AddrPort {
+	replaced, _ := chooseResolvers(nil, n.replaced) // only a flag can be invalid
+	return slices.Concat(n.upstreams, replaced)
+}
+
+// handleOutside adds the nameservers and the pods that wait to join the mesh to the report, because the tracker does not know them.
 func (d *daemon) handleOutside(w http.ResponseWriter, r *http.Request) {
 	namespace := r.FormValue("namespace")
 	report := d.outside.Report(outside.Query{Namespace: namespace, SkipOpen: r.FormValue("open") == "false"})
+	if report.Coverage != nil {
+		report.Coverage.Nameservers = d.names.listNameservers()
+	}
 	for service, problems := range d.pods.ExplainWaiting() {
 		for _, problem := range problems {
 			if namespace == "" || service.Namespace == namespace {

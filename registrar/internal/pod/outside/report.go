@@ -21,7 +21,7 @@ type Query struct {
 	// Namespace is empty for all namespaces.
 	Namespace string
 	// SkipOpen saves the search of each pod's sockets. Open is then 0, and connections whose handshake is in progress count as
-	// unanswered.
+	// unanswered. The report has no Coverage either.
 	SkipOpen bool
 }
 
@@ -31,6 +31,7 @@ func (t *Tracker) Report(q Query) model.OutsideReport {
 	t.mu.Lock()
 	all := slices.Collect(maps.Values(t.sandboxes))
 	t.mu.Unlock()
+	coverage := model.OutsideCoverage{Pods: map[string]model.CountedPod{}}
 	var mu sync.Mutex
 	var sockets []socketCount
 	var group errgroup.Group
@@ -47,6 +48,9 @@ func (t *Tracker) Report(q Query) model.OutsideReport {
 			mu.Lock()
 			defer mu.Unlock()
 			sockets = append(sockets, found...)
+			if since := s.since.Load(); since != nil {
+				coverage.Pods[pod.Namespace+"/"+pod.Name] = model.CountedPod{Caller: pod.ReportedName(), Since: *since}
+			}
 			if err := s.findProblem(); err != nil {
 				report.Problems = append(report.Problems, fmt.Sprintf("calls of pod %s/%s may be missing or unnamed: %v", pod.Namespace, pod.Name, err))
 			}
@@ -60,6 +64,10 @@ func (t *Tracker) Report(q Query) model.OutsideReport {
 		report.PodCallers[key.Namespace+"/"+r.pod] = key.Caller
 	}
 	report.Calls = listCalls(rows, sockets)
+	if !q.SkipOpen {
+		coverage.Truncated = t.node.rows.listTruncated(q.Namespace)
+		report.Coverage = &coverage
+	}
 	report.Time = time.Now()
 	return report
 }

@@ -3,6 +3,7 @@ package outside
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"sync"
@@ -17,8 +18,6 @@ const (
 	// maxRowsPerCaller excludes the caller's row of the kind model.OutsideOther.
 	maxRowsPerCaller = 64
 	maxRows          = 2000
-	// maxDetails limits a row's addresses, and separately its other hostnames.
-	maxDetails = 32
 )
 
 // sharedResource is the name of maxRows among the node's shares.
@@ -37,8 +36,8 @@ type row struct {
 
 func (r *row) addDetails(t target) {
 	if t.key.Kind == model.OutsideHost || t.key.Kind == model.OutsideService {
-		r.addresses = appendLatest(r.addresses, maxDetails, t.Addr())
-		r.otherHosts = appendLatest(r.otherHosts, maxDetails, t.otherHosts...)
+		r.addresses = appendLatest(r.addresses, model.MaxOutsideDetails, t.Addr())
+		r.otherHosts = appendLatest(r.otherHosts, model.MaxOutsideDetails, t.otherHosts...)
 	}
 }
 
@@ -52,13 +51,15 @@ type rows struct {
 	byCaller map[model.OutsideKey]int
 	usage    fairshare.Usage
 	series   seriesTotals
+	// evicted has, for each namespace, when the latest row that it has lost would have expired.
+	evicted map[string]time.Time
 	// nextExpiry is no later than the expiry of any row.
 	nextExpiry time.Time
 }
 
 func newRows(hostLabel bool) *rows {
 	return &rows{
-		byKey: map[model.OutsideKey]*row{}, byCaller: map[model.OutsideKey]int{},
+		byKey: map[model.OutsideKey]*row{}, byCaller: map[model.OutsideKey]int{}, evicted: map[string]time.Time{},
 		series: seriesTotals{hostLabel: hostLabel, byLabels: map[seriesLabels]*seriesTotal{}},
 	}
 }
@@ -114,7 +115,8 @@ func (rs *rows) ensureLocked(key model.OutsideKey) model.OutsideKey {
 			donor = key.Namespace
 		}
 		// Without a donor, each row belongs to a different namespace.
-		oldest, _ := rs.findOldestLocked(func(k model.OutsideKey) bool { return donor == "" || k.Namespace == donor })
+		oldest, r := rs.findOldestLocked(func(k model.OutsideKey) bool { return donor == "" || k.Namespace == donor })
+		rs.evicted[oldest.Namespace] = r.lastSeen.Add(model.OutsideRetention)
 		rs.recordLoss(oldest.Namespace)
 		rs.removeLocked(oldest)
 	}
@@ -185,6 +187,7 @@ func (rs *rows) expireLocked() {
 		return
 	}
 	rs.nextExpiry = now.Add(model.OutsideRetention)
+	maps.DeleteFunc(rs.evicted, func(_ string, expiry time.Time) bool { return !now.Before(expiry) })
 	for key, r := range rs.byKey {
 		if expiry := r.lastSeen.Add(model.OutsideRetention); !now.Before(expiry) {
 			rs.removeLocked(key)
@@ -192,6 +195,20 @@ func (rs *rows) expireLocked() {
 			rs.nextExpiry = expiry
 		}
 	}
+}
+
+// listTruncated returns the namespaces that lack an evicted row which would not have expired yet. It checks only one namespace,
+// unless that is empty.
+func (rs *rows) listTruncated(namespace string) (out []string) {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	for name, expiry := range rs.evicted {
+		if (namespace == "" || name == namespace) && time.Now().Before(expiry) {
+			out = append(out, name)
+		}
+	}
+	slices.Sort(out)
+	return out
 }
 
 // copyRows returns the rows of a namespace, or of all namespaces if namespace is empty.

@@ -41,6 +41,9 @@ func TestShareOfRows(t *testing.T) {
 	if excesses := rs.losses.ListExcesses(); len(excesses) != 1 || excesses[0].Namespace != "crawler" {
 		t.Errorf("excesses: %+v", excesses)
 	}
+	if all, own := rs.listTruncated(""), rs.listTruncated("shop"); !slices.Equal(all, []string{"crawler"}) || own != nil {
+		t.Errorf("got the truncated namespaces %q, and %q for shop", all, own)
+	}
 }
 
 // Whatever the calls, the rows and series stay within their limits, a new call is always counted, and everything expires.

@@ -23,6 +23,8 @@ type sandbox struct {
 	pod         atomic.Pointer[model.Pod]
 	// problem is the result of the last refresh.
 	problem atomic.Pointer[error]
+	// since is when the counting began. It is nil while the pod's calls are not counted.
+	since atomic.Pointer[time.Time]
 	// changed wakes run, and started is closed after its first refresh.
 	changed, started chan struct{}
 	cancel           context.CancelFunc
@@ -72,8 +74,10 @@ func (s *sandbox) refresh(listSockets bool) (sockets []socketCount) {
 	pod := *s.pod.Load()
 	var err error
 	if s.node.isCounted(pod) {
+		s.since.CompareAndSwap(nil, new(time.Now()))
 		sockets, err = s.repairAndRead(pod, listSockets)
 	} else {
+		s.since.Store(nil)
 		s.removeTable(pod)
 	}
 	if errors.Is(err, fs.ErrNotExist) { // the sockets would keep the deleted pod's namespace alive

@@ -138,6 +138,26 @@ func TestTwoInterfaces(t *testing.T) {
 	}
 }
 
+// A pod's coverage begins anew when it joins again, and its earlier rows do not keep it covered in between.
+func TestCoverage(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, time.Minute)
+	f.start()
+	f.call(443)
+	first := f.Report(Query{}).Coverage.Pods["shop/web-1"]
+	left := f.pod
+	left.Unnamed = true
+	f.SetPod(left)
+	f.findSandbox(f.pod.Key).refresh(false)
+	if report := f.Report(Query{}); len(report.Coverage.Pods) != 0 || len(report.Calls) != 1 {
+		t.Errorf("after the pod has left, got %+v and %+v", report.Coverage, report.Calls)
+	}
+	f.SetPod(f.pod)
+	if again := f.Report(Query{}).Coverage.Pods["shop/web-1"]; first.Caller != "web" || first.Since.IsZero() || !again.Since.After(first.Since) {
+		t.Errorf("got %+v, and then %+v", first, again)
+	}
+}
+
 // Close leaves the table to the next registrar, and no longer repairs it, so that an uninstallation can remove it.
 func TestClose(t *testing.T) {
 	t.Parallel()
