@@ -22,6 +22,7 @@ updates:
   - {dependency-type: all, dependency-name: github.com/anchore/syft}
   - {dependency-type: all, dependency-name: github.com/bufbuild/buf}
   - {dependency-type: all, dependency-name: github.com/cert-manager/cert-manager}
+  - {dependency-type: all, dependency-name: github.com/cilium/cilium}
   - {dependency-type: all, dependency-name: github.com/containernetworking/cni}
   - {dependency-type: all, dependency-name: github.com/containernetworking/plugins}
   - {dependency-type: all, dependency-name: github.com/fluxcd/flagger}

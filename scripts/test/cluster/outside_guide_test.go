@@ -42,16 +42,28 @@ const (
 	probeURL = "http://192.0.2.30:53/"
 )
 
-// The commands of docs/guides/outside-calls.md print what the page shows, and their policy blocks only the hosts that were not
-// in the table. Each blocked attempt counts once, as unanswered. The second policy allows the host, and Undo allows all hosts.
+// uncommonServices are a headless Service, and a Service whose endpoint is outside the cluster and has other ports.
+const uncommonServices = `
+{apiVersion: v1, kind: Service, metadata: {name: members}, spec: {clusterIP: None, selector: {app: inventory}}}
+---
+{apiVersion: v1, kind: Service, metadata: {name: machine}, spec: {ports: [{name: t, port: 80}, {name: u, port: 7, protocol: UDP}]}}
+---
+{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: machine, labels: {kubernetes.io/service-name: machine}},
+  addressType: IPv4, ports: [{name: t, port: 8080}, {name: u, port: 7007, protocol: UDP}], endpoints: [{addresses: [192.0.2.40]}]}
+`
+
+// The commands of docs/guides/outside-calls.md print what the page shows, and each policy blocks only the hosts that were not
+// in its workload's rows. Each blocked attempt counts once, as unanswered. --allow adds a host, and Undo allows all hosts.
 // The rows outlive the pods, so restart the registrars before you repeat the test in a kept lab.
 func TestOutsideGuide(t *testing.T) {
 	s := startOutsideScenario(t)
 	s.wantAllowedCalls(t)
 	s.followSection(t, "## List the calls")
-	s.followSection(t, "## List the hostnames")
-	s.followSection(t, "## Create a NetworkPolicy")
+	s.followSection(t, "## Allow hostnames with Cilium")
+	s.wantUncommonCalls(t)
+	s.followSection(t, "## Propose NetworkPolicies")
 	s.awaitProbes(t, false)
+	s.wantUncommonCalls(t)
 
 	s.followSection(t, "## Find a blocked host")
 	for range 4 {
@@ -75,6 +87,9 @@ func TestOutsideGuide(t *testing.T) {
 	s.wantCalls(t, s.web, blockedURL)
 	s.wantCounts(t, outsideCounts{Opened: before.Opened + 1, Unanswered: before.Unanswered})
 	s.wantBlocked(t, s.payments)
+	if problem := s.tryCalls(t, s.web, "http://db.example.net:5432/"); !isBlocked(problem) {
+		t.Errorf("web is not blocked from the host of payments: %q", problem)
+	}
 
 	s.followSection(t, "## Undo")
 	s.awaitProbes(t, true)
@@ -94,9 +109,10 @@ func startOutsideScenario(t *testing.T) *outsideScenario {
 	t.Helper()
 	s := &outsideScenario{cluster: newPolicyScenario(t, "shop", "legacy"), dir: t.TempDir()}
 	s.addOutsideZones(t)
-	for _, address := range []string{"192.0.2.7:9000", "192.0.2.10:443", "192.0.2.20:5432", "192.0.2.30:80", "192.0.2.30:53"} {
+	for _, address := range []string{"192.0.2.7:9000", "192.0.2.10:443", "192.0.2.20:5432", "192.0.2.30:80", "192.0.2.30:53", "192.0.2.40:8080"} {
 		s.serveOutside(t, address)
 	}
+	echoDatagrams(t, "192.0.2.40:7007")
 	if err := s.lab.Run(t.Context(), "make", "--no-print-directory", "-C", s.lab.Root, "lab-tutorial-images"); err != nil {
 		t.Fatal(err)
 	}
@@ -106,7 +122,7 @@ func startOutsideScenario(t *testing.T) *outsideScenario {
 	}
 	s.apply(t, "shop", string(shop))
 	s.apply(t, "legacy", renderPod("inventory", "inventory", "node2", renderContainer("http:8080", "readinessProbe: {httpGet: {port: 8080}, periodSeconds: 1}"))+
-		renderService("inventory", "inventory", httpPort))
+		renderService("inventory", "inventory", httpPort)+uncommonServices)
 	s.awaitPods(t, "legacy", "", 1)
 	s.awaitPods(t, "shop", "", 5)
 	s.kubectl(t, "-n", "kube-system", "rollout", "status", "--timeout="+waitTimeout.String(), "deployment/coredns")
@@ -153,6 +169,25 @@ func (s *outsideScenario) serveOutside(t *testing.T, address string) {
 	t.Cleanup(func() { _ = server.Close() })
 }
 
+// echoDatagrams returns each UDP datagram to its sender until the test ends.
+func echoDatagrams(t *testing.T, address string) {
+	t.Helper()
+	conn, err := new(net.ListenConfig).ListenPacket(t.Context(), "udp", address)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = conn.Close() })
+	go func() {
+		for buffer := make([]byte, 64); ; {
+			n, sender, err := conn.ReadFrom(buffer)
+			if err != nil {
+				return
+			}
+			_, _ = conn.WriteTo(buffer[:n], sender)
+		}
+	}()
+}
+
 // awaitNetwork waits until the pods are in the mesh and all servers are reachable, without a call that the table would count.
 func (s *outsideScenario) awaitNetwork(t *testing.T) {
 	t.Helper()
@@ -197,6 +232,15 @@ func (s *outsideScenario) wantAllowedCalls(t *testing.T) {
 	t.Helper()
 	s.wantCalls(t, s.payments, allowedFromPayments+" http://web/")
 	s.wantCalls(t, s.web, allowedFromWeb+" http://payments/cache/order")
+}
+
+// wantUncommonCalls calls the API server, a headless Service, and a Service without pods over TCP and UDP.
+func (s *outsideScenario) wantUncommonCalls(t *testing.T) {
+	t.Helper()
+	s.wantCalls(t, s.payments, "http://members.legacy:8080/ http://machine.legacy/")
+	s.kubectl(t, "-n", "shop", "exec", s.payments.Name, "--", "sh", "-ec", `
+		curl -ksS --max-time 3 -o /dev/null https://kubernetes.default/livez
+		{ echo datagram; sleep 1; } | nc -u -w 2 machine.legacy 7 | grep datagram`)
 }
 
 // isBlocked reports whether the result of tryCalls is a refused or dropped connection.

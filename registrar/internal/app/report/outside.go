@@ -27,7 +27,7 @@ Exit status: 0 on success, 2 when the calls of a pod or a node may be missing, 1
 type OutsideOptions struct {
 	outside.Query
 	AllNamespaces bool
-	output        Format
+	Output        Format
 }
 
 // AddFlags adds the flags. defaultNamespace describes what the command does without -n.
@@ -35,7 +35,7 @@ func (o *OutsideOptions) AddFlags(cmd *cobra.Command, defaultNamespace string) {
 	cmd.Flags().StringVarP(&o.Namespace, "namespace", "n", "", "namespace of the calling pods (default: "+defaultNamespace+")")
 	cmd.Flags().BoolVarP(&o.AllNamespaces, "all-namespaces", "A", false, "show the calling pods of all namespaces")
 	cmd.Flags().DurationVar(&o.Since, "since", 0, "omit the rows without an open connection whose last attempt is older, such as 10m; the counts still include earlier calls")
-	o.output.AddFlag(cmd)
+	o.Output.AddFlag(cmd)
 }
 
 // Complete takes the workload from the arguments, and validates the flags.
@@ -61,7 +61,7 @@ func (o *OutsideOptions) Print(w io.Writer, r model.OutsideReport) error {
 	if r.Problems = outside.ListProblems(r); r.Node == "" { // only the plugin needs them, from each node
 		r.PodCallers = nil
 	}
-	err = o.output.Print(w, r, func(w io.Writer) error { return o.Query.Print(w, r) })
+	err = o.Output.Print(w, r, func(w io.Writer) error { return o.Query.Print(w, r) })
 	if err == nil && len(r.Problems) > 0 {
 		return process.ExitError{Status: ExitFailure, Err: errors.New("some calls may be missing")}
 	}

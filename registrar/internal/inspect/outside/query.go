@@ -39,6 +39,15 @@ func (q Query) HasCaller(r model.OutsideReport) bool {
 	return len(callers) > 0
 }
 
+// HasWorkload reports whether the query selects only some callers.
+func (q Query) HasWorkload() bool { return q.workload.Name != "" }
+
+// ListCallers returns the selected callers as NAMESPACE/NAME, including those without rows.
+func (q Query) ListCallers(r model.OutsideReport) []string {
+	callers, _ := q.findCallers(r)
+	return slices.Sorted(maps.Keys(callers))
+}
+
 // SetWorkload parses NAME, NAMESPACE/NAME or KIND/NAME.
 func (q *Query) SetWorkload(message string) error {
 	if explain.ValidateCaller(message) != nil {
