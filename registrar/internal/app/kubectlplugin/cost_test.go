@@ -32,6 +32,7 @@ func TestCost(t *testing.T) {
 		"access":      {40, 2100, 205, "10.1.7.207 (pod team-39/app-399-"},
 		"status-node": {150, 25, 4, "app-0"},
 		"explain":     {20, 250, 36, "reaches shop/app-1:8080"},
+		"reconnect":   {1, 1600, 23, "after inspecting 10 pods"},
 		"tap":         {0, 70, 12, ""},
 		"fault":       {0, 80, 14, "now get status 503"},
 	} {
@@ -70,13 +71,13 @@ func TestTopScope(t *testing.T) {
 	}{
 		{"deploy/app-1", "-A app-1", 0, 2},
 		{"-n shop deploy/app-1", "-A app-1", 0, 2},
-		{"ns/team-2/sa/default", "-A ns/team-2/sa/default", 0, 2},
-		{"-n shop 10.96.0.25", "-A app-25", 0, 3},
+		{"ns/team-1/sa/default", "-A ns/team-1/sa/default", 0, 2},
+		{"-n shop 10.96.0.11", "-A app-11", 0, 3},
 		{"-n shop app-0", "-A app-0", 1, 3},
 		{"-n shop app-0", "-A app-0", 2, 4},
 	} {
 		readRows := func(args string) (*replayCluster, string) {
-			c, out := runReplayed(t, replayMesh{nodes: 10, routedFrom: tt.routedFrom}, "top --interval=1ms -o json "+args)
+			c, out := runReplayed(t, replayMesh{nodes: 3, routedFrom: tt.routedFrom}, "top --interval=1ms -o json "+args)
 			_, rows, _ := strings.Cut(out, `"rows"`)
 			return c, rows
 		}

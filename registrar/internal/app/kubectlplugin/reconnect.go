@@ -113,16 +113,33 @@ func newNoClientError(o reconnectOptions) error {
 	return fmt.Errorf("found no pod that uses the mesh for Services (%s): check the names and the namespace's label", selection)
 }
 
+// selectNodes returns the nodes that can have a selected connection.
+func (o *reconnectOptions) selectNodes(ctx context.Context, c *kubectl.Cluster) ([]kubectl.Node, error) {
+	if o.node != "" {
+		nodes, err := c.Nodes(ctx, o.node)
+		if err == nil && len(nodes) == 0 {
+			err = fmt.Errorf("--node %.80q is no node of the mesh: `kubectl portolan status` lists them", o.node)
+		}
+		return nodes, err
+	}
+	if o.AllNamespaces || o.selectsOnlyRaw() { // the callers of a namespace run on any node
+		return c.Nodes(ctx)
+	}
+	names, err := c.ListPodNodes(ctx, o.Namespace)
+	switch {
+	case err != nil: // the command needs no permission in the namespace
+		return c.Nodes(ctx)
+	case len(names) == 0:
+		return nil, nil
+	}
+	return c.Nodes(ctx, names...)
+}
+
 // reconnectCluster runs `registrar reconnect` for the clients of each node, and merges the reports. An empty client selects all pods.
 func reconnectCluster(ctx context.Context, c *kubectl.Cluster, o reconnectOptions, listClients func(node string) []string) (all status.BypassReport, err error) {
-	nodes, err := c.Nodes(ctx)
+	nodes, err := o.selectNodes(ctx, c)
 	if err != nil {
 		return all, err
-	}
-	if o.node != "" {
-		if nodes = slices.DeleteFunc(nodes, func(n kubectl.Node) bool { return n.Name != o.node }); len(nodes) == 0 {
-			return all, fmt.Errorf("--node %.80q is no node of the mesh: `kubectl portolan status` lists them", o.node)
-		}
 	}
 	command := []string{"reconnect", "-o", "json", "--namespace=" + o.Namespace, fmt.Sprint("--all-namespaces=", o.AllNamespaces), fmt.Sprint("--dry-run=", o.DryRun)}
 	if o.Outdated { // v0.6.0 does not know the flag

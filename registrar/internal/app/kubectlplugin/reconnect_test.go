@@ -5,11 +5,15 @@ import (
 	"testing"
 )
 
-// reconnect passes its selection to every node, and never reports success for nodes or pods that it has not inspected.
+// reconnect passes its selection to the nodes, and never reports success for nodes or pods that it has not inspected.
 func TestReconnect(t *testing.T) {
 	t.Parallel()
 	const script = `case "$*" in
+"get nodes"*metadata.name=node[12]) echo "$*" | sed 's/.*=//' ;;
 "get nodes"*) printf 'node1\nnode2\n' ;;
+"get --raw /api/v1/namespaces/shop/pods"*) echo '{"items": [{"spec": {"nodeName": "node1"}}, {"spec": {"nodeName": "node2"}}]}' ;;
+"get --raw /api/v1/namespaces/secret/pods"*) echo 'Error from server (Forbidden)' >&2; exit 1 ;;
+*"--namespace=secret"*) echo '{"pods": 1}' ;;
 "get pods"*) printf 'node1 registrar-a\nnode2 registrar-b\n' ;;
 *registrar-b*--all-namespaces=true*) echo 'connection refused' >&2; exit 1 ;;
 *"--namespace=shop --all-namespaces=false --dry-run=true deploy/web"|*"--all-namespaces=true --dry-run=false")
@@ -26,6 +30,8 @@ esac`
 		want string
 	}{
 		{"-n shop deployments/web --dry-run", 0, "would reset 4 plaintext connections after inspecting 2 pods"},
+		{"-n secret", 0, "after inspecting 2 pods"},
+		{"-n empty", 1, "found no pod that uses the mesh for Services (all pods in empty)"},
 		{"-A", 2, "\nreset 2 plaintext connections after inspecting 1 pod\n"},
 		{"-A", 2, "registrar-b does not respond: connection refused"},
 		{"-n shop wbe-1", 1, "found no pod that uses the mesh for Services (pod/wbe-1 in shop)"},

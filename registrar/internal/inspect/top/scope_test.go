@@ -90,6 +90,7 @@ func (m *randomMesh) addPod(r *reading.Reading, pod string) {
 	}
 	r.Usage = append(r.Usage, usage)
 	r.ByPod = m.appendCall(m.appendCall(r.ByPod, traffic.Flow{Caller: pod}), traffic.Flow{Service: pod, Port: "8080"})
+	r.OpenByPod = append(r.OpenByPod, traffic.Call{Flow: traffic.Flow{Service: pod, Port: "5432", Protocol: "tcp"}, Open: m.IntN(3)})
 	r.LimitedByPod = append(r.LimitedByPod, traffic.Refusal{Service: pod, Port: "8080", Count: m.round * m.Uint64N(2)})
 	r.Routes.Calls = m.appendCall(r.Routes.Calls, traffic.Flow{Caller: m.pickName(""), Service: workload, Port: "8080", Route: "/pkg.API/Get", Inbound: true})
 	if m.IntN(16) == 0 {
