@@ -86,9 +86,7 @@ func (j routeJudge) describeParent(r routes.Result) status.RouteParent {
 			}
 			for _, rule := range scope.Rules {
 				if isTCP {
-					out.Warnings = append(out.Warnings, model.Problem{
-						Cause: fmt.Sprintf("%s does not apply to port %d of %s, because %s", rule.Route, number, r.Parent, declaredAsTCP), Fix: removeTCP,
-					})
+					out.Warnings = append(out.Warnings, j.explainRawTCP(r.Parent, number, rule.Route))
 					continue
 				}
 				if unserved != "" {
@@ -133,6 +131,20 @@ const (
 	declaredAsTCP = "its pods declare the port as raw TCP"
 	removeTCP     = "if it serves HTTP or gRPC without TLS, remove =tcp from their " + annotation.KeyPorts
 )
+
+// explainRawTCP returns the warning for a route on a port for which isRawTCP is true.
+func (j routeJudge) explainRawTCP(parent model.RouteTarget, number uint16, route model.RouteKey) model.Problem {
+	why := model.Problem{Cause: declaredAsTCP, Fix: removeTCP}
+	if parent.Kind == model.KubeTarget {
+		v, _ := j.lookup(parent.Service)
+		if p, _ := findPort(v, number); len(p.Members) > 0 && !p.Members[0].IsListedTCP && len(p.Members[0].Conflicts) > 0 {
+			other := p.Members[0].Conflicts[0]
+			why = model.Problem{Cause: fmt.Sprintf("port %d of the Service %s leads to the same pods as raw TCP", other.Number, other.Service), Fix: "mark that port as HTTP too"}
+		}
+	}
+	why.Cause = fmt.Sprintf("%s does not apply to port %d of %s, because %s", route, number, parent, why.Cause)
+	return why
+}
 
 // isRawTCP reports whether pods have made a parent's port raw TCP.
 func (j routeJudge) isRawTCP(parent model.RouteTarget, number uint16) bool {
@@ -186,7 +198,8 @@ func (j routeJudge) judgeBackend(b model.RouteBackend) (problem model.Problem, i
 	}
 	v, _ := j.lookup(b.Target.Service)
 	p, ok := findPort(v, b.Port)
-	if !ok || p.Failover.IsActive() { // it has changed since the routes were compiled, or a peer serves it
+	// It has changed since the routes were compiled, a peer serves it, or its clients choose the pod.
+	if !ok || p.Failover.IsActive() || v.Reason == services.Headless {
 		return model.Problem{}, false
 	}
 	ready := slices.DeleteFunc(slices.Clone(p.Endpoints), func(e services.EndpointView) bool {

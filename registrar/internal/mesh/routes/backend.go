@@ -85,7 +85,7 @@ func (r *resolver) findProblem(ref model.BackendRef) Condition {
 	switch {
 	case !spec.Exists:
 		return newCondition(BackendNotFound, "%s.name: %s does not exist; create it, or correct the name", ref.Field, ref.Target)
-	case !spec.Unusable.AllowsBackend():
+	case !spec.Unusable.AllowsBackend() && (spec.Unusable != services.Headless || ref.Target != r.parent):
 		return newCondition(InvalidKind, "%s.name: %s %s", ref.Field, ref.Target, describeUnusable(spec.Unusable))
 	case i < 0:
 		return newCondition(BackendNotFound, "%s is not a TCP port of %s; use %s", named, ref.Target, listPorts(spec.Ports))

@@ -42,7 +42,9 @@ func (s *Set) Compile(target model.RouteTarget, lookup LookupFunc) Result {
 	resolveConflicts(attached)
 	out.Ports = mergeRules(target.Service.Namespace, attached)
 	for _, a := range attached {
-		a.status.Accepted.Message += a.warning
+		if a.status.Accepted.Message += a.warning; a.status.Accepted.IsTrue() && p.isHeadless() {
+			a.status.Accepted.Message += dialedPodNote
+		}
 		a.status.MissingBackends = a.describeMissingBackends(out.Unlabeled && p.spec.Unusable == "")
 		out.Statuses = append(out.Statuses, a.status)
 	}

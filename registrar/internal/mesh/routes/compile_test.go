@@ -33,7 +33,8 @@ func lookupSpec(key model.ServiceKey) services.Spec {
 	if !out.Exists {
 		return out
 	}
-	out.Unusable = map[string]services.Reason{"headless": services.Headless, "out": services.OptedOut}[key.Name]
+	out.Unusable = map[string]services.Reason{"headless": services.Headless, "headless-out": services.Headless, "out": services.OptedOut}[key.Name]
+	out.IsOptedOut = strings.HasSuffix(key.Name, "out")
 	out.Ports = []services.PortSpec{
 		{Name: "http", Number: 80, Protocol: port.HTTP}, {Name: "grpc", Number: 9090, Protocol: port.H2}, {Number: 5432, Protocol: port.TCP}, {Name: "web", Number: 3000},
 	}

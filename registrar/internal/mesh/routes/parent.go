@@ -33,8 +33,8 @@ func (p parent) attach(a *attachment) {
 			field, p.RouteTarget, p.Service.Namespace))
 	case p.Kind == model.KubeTarget && !p.spec.Exists:
 		a.refuse(newCondition(NoMatchingParent, "%s.name: %s does not exist; create it, or correct the name", field, p.RouteTarget))
-	case p.spec.Unusable != "":
-		a.refuse(newCondition(UnsupportedValue, "%s.name: %s %s", field, p.RouteTarget, describeUnusable(p.spec.Unusable)))
+	case p.findUnusable() != "":
+		a.refuse(newCondition(UnsupportedValue, "%s.name: %s %s", field, p.RouteTarget, describeUnusable(p.findUnusable())))
 	case len(a.route.Problems) > 0:
 		a.refuse(Condition{Reason: UnsupportedValue, Message: joinProblems(a.route.Problems)})
 	case p.Kind == model.MeshTarget && a.ref.Section != "":
@@ -43,6 +43,7 @@ func (p parent) attach(a *attachment) {
 		a.ports = []uint16{a.ref.Port}
 	case a.namesPort():
 		p.attachToNamed(a, field)
+		p.refuseOtherPods(a) // before the route can claim the port
 	}
 }
 
@@ -99,6 +100,7 @@ func (p parent) attachToUndeclared(attached []*attachment) {
 				a.ref.Index, p.RouteTarget, listPorts(p.spec.Ports)))
 		case !a.namesPort():
 			a.ports = slices.Clone(http)
+			p.refuseOtherPods(a)
 		case !slices.Contains(http, a.ports[0]):
 			a.refuse(newCondition(UnsupportedValue, "spec.parentRefs[%d]: port %d of %s is not marked as HTTP, and a route in another namespace cannot mark it; %s",
 				a.ref.Index, a.ports[0], p.RouteTarget, markAsHTTP))
@@ -142,13 +144,13 @@ func listPorts(ports []services.PortSpec) string {
 	return strings.Join(texts, " or ")
 }
 
-// describeUnusable completes a sentence about a Service that cannot be a parent.
+// describeUnusable completes a sentence about a Service that cannot be a parent or a backend.
 func describeUnusable(reason services.Reason) string {
 	switch reason {
 	case services.ExternalName:
 		return "has the type ExternalName; use a Service with a ClusterIP"
 	case services.Headless:
-		return "is headless; use a Service with a ClusterIP"
+		return "is headless, and can be a backend only of its own routes; use a Service with a ClusterIP"
 	case services.OptedOut:
 		return "has opted out of the mesh; remove its label aether.io/services"
 	case services.Global:

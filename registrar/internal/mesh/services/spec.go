@@ -14,7 +14,9 @@ type Spec struct {
 	// Labeled is set if the namespace has the label, even if the Service does not exist.
 	Exists, Labeled bool
 	// Unusable says why the mesh cannot select the Service's endpoints, or is empty.
-	Unusable   Reason
+	Unusable Reason
+	// IsOptedOut is set if the Service has the label aether.io/services=false, even if Unusable has another reason.
+	IsOptedOut bool
 	ClusterIPs []netip.Addr
 	Ports      []PortSpec
 }
@@ -35,6 +37,7 @@ func (e *Engine) LookupSpec(key model.ServiceKey) Spec {
 		return out
 	}
 	out.Unusable, out.ClusterIPs = findUnusable(s), s.ClusterIPs
+	out.IsOptedOut, _ = s.ParseOptOut()
 	for _, p := range s.Ports {
 		out.Ports = append(out.Ports, PortSpec{Name: p.Name, Number: p.Number, Protocol: e.findDeclared(key, p)})
 	}

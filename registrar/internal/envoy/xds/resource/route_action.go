@@ -14,7 +14,8 @@ import (
 
 // actionBuilder builds what happens to the requests that match a rule of one port.
 type actionBuilder struct {
-	port        uint16
+	port uint16
+	// nameBackend is nil if all requests go to the dialed address.
 	nameBackend BackendNamer
 }
 
@@ -70,6 +71,9 @@ func (b actionBuilder) buildForward(routed model.RoutedRule, backends []model.Ro
 	}
 	action.Timeout = wrapDuration(rule.TotalTimeout())
 	for _, m := range rule.Mirrors {
+		if b.nameBackend == nil { // the rule is from before its Service was recreated as headless
+			break
+		}
 		policy := buildMirrorPolicy(routed.Route.Namespace, b.nameBackend(m.BackendRef, nil), m.PerMillion)
 		action.RequestMirrorPolicies = append(action.GetRequestMirrorPolicies(), policy)
 	}
@@ -78,7 +82,10 @@ func (b actionBuilder) buildForward(routed model.RoutedRule, backends []model.Ro
 		return out
 	}
 	only := backends[0]
-	action.ClusterSpecifier = &routev3.RouteAction_Cluster{Cluster: b.nameBackend(only.BackendRef, only.Selector)}
+	action.ClusterSpecifier = &routev3.RouteAction_ClusterHeader{ClusterHeader: destinationHeader}
+	if b.nameBackend != nil {
+		action.ClusterSpecifier = &routev3.RouteAction_Cluster{Cluster: b.nameBackend(only.BackendRef, only.Selector)}
+	}
 	out.RequestHeadersToRemove, out.RequestHeadersToAdd = convertChanges(only.Request)
 	out.ResponseHeadersToRemove, out.ResponseHeadersToAdd = convertChanges(only.Response)
 	if only.Host != "" {
@@ -90,7 +97,10 @@ func (b actionBuilder) buildForward(routed model.RoutedRule, backends []model.Ro
 func (b actionBuilder) buildWeights(backends []model.RouteBackend) *routev3.WeightedCluster {
 	out := new(routev3.WeightedCluster)
 	for _, backend := range backends {
-		w := &routev3.WeightedCluster_ClusterWeight{Name: b.nameBackend(backend.BackendRef, backend.Selector), Weight: wrapUint32(backend.Weight)}
+		w := &routev3.WeightedCluster_ClusterWeight{ClusterHeader: destinationHeader, Weight: wrapUint32(backend.Weight)}
+		if b.nameBackend != nil {
+			w.Name, w.ClusterHeader = b.nameBackend(backend.BackendRef, backend.Selector), ""
+		}
 		w.RequestHeadersToRemove, w.RequestHeadersToAdd = convertChanges(backend.Request)
 		w.ResponseHeadersToRemove, w.ResponseHeadersToAdd = convertChanges(backend.Response)
 		if backend.Host != "" {

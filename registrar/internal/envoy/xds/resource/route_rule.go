@@ -50,7 +50,21 @@ func NewRoutedService(clusterIP netip.Addr, p RoutedPort) *routev3.VirtualHost {
 	nameBackend := func(ref model.BackendRef, _ map[string]string) string {
 		return KubeBackend{Service: ref.Target.Service, Port: ref.Port, IPv6: clusterIP.Is6()}.ClusterName()
 	}
-	out := p.addRules(&routev3.VirtualHost{Name: name, Domains: []string{name}}, nameBackend, buildNoAuthorityRoute(false), buildDialedRoute())
+	return p.buildServiceHost([]string{name}, nameBackend)
+}
+
+// NewRoutedPods is like NewRoutedService for the pods of a headless Service, whose target port is p.Number. Every backend stands for
+// the dialed pod. There must be at least one address.
+func NewRoutedPods(addresses []netip.Addr, p RoutedPort) *routev3.VirtualHost {
+	domains := make([]string, len(addresses))
+	for i, ip := range addresses {
+		domains[i] = KubeClusterName(port.ClassHTTP, netip.AddrPortFrom(ip, p.Number))
+	}
+	return p.buildServiceHost(domains, nil)
+}
+
+func (p RoutedPort) buildServiceHost(domains []string, nameBackend BackendNamer) *routev3.VirtualHost {
+	out := p.addRules(&routev3.VirtualHost{Name: domains[0], Domains: domains}, nameBackend, buildNoAuthorityRoute(false), buildDialedRoute())
 	maps.Copy(out.GetTypedPerFilterConfig(), enableHold()) // buildTrailerRoutes would triple the rules
 	if p.SetsCookie {
 		maps.Copy(out.GetTypedPerFilterConfig(), enableNewCookie())

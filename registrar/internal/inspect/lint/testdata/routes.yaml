@@ -45,7 +45,7 @@ spec:
   parentRefs:
   - {group: "", kind: Service, name: web, port: 81} # error: is declared as raw TCP
   - {group: "", kind: Service, name: web, port: 53} # error: is not a TCP port
-  - {group: "", kind: Service, name: headless} # error: is headless
+  - {group: "", kind: Service, name: headless, port: 80}
   - {kind: Service, name: web} # error: set group: ""
   - {group: "", kind: Service, name: wbe} # warning: Service shop/wbe does not exist
   - {group: "", kind: Service, name: api, namespace: ops, port: 80} # warning: is not marked as HTTP
@@ -113,3 +113,10 @@ metadata: {name: ingress}
 spec:
   parentRefs: [{name: gateway}]
   rules: [{sessionPersistence: {sessionName: s}}]
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: HTTPRoute
+metadata: {name: elsewhere, namespace: client}
+spec:
+  parentRefs: [{group: "", kind: Service, name: headless, namespace: shop, port: 80}] # error: Service shop/web is not the parent
+  rules: [{backendRefs: [{name: web, namespace: shop, port: 80}]}]

@@ -2,6 +2,7 @@ package kube
 
 import (
 	"maps"
+	"net/netip"
 	"slices"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/publisher/routetable"
@@ -32,7 +33,24 @@ func (r *router) compile(specs []model.ServiceKey) {
 			result := r.set.Compile(parent, r.engine.LookupSpec)
 			r.engine.SetRouted(parent.Service, slices.Sorted(maps.Keys(result.Ports)))
 			r.table.SetRoutes(result, r.engine.LookupSpec(parent.Service).ClusterIPs)
+			r.updatePods(parent.Service)
 		}
+	}
+}
+
+// updatePods tells the table to which pods the routes of headless Services apply.
+func (r *router) updatePods(keys ...model.ServiceKey) {
+	for _, key := range keys {
+		addresses := map[routetable.PortPair][]netip.Addr{}
+		for number, members := range r.engine.ListMembers(key) {
+			for _, at := range members {
+				if p, _ := r.engine.FindPodPort(at); p.Routed && p.Service == key && p.ServicePort.Number == number {
+					pair := routetable.PortPair{Number: number, Target: at.Port()}
+					addresses[pair] = append(addresses[pair], at.Addr())
+				}
+			}
+		}
+		r.table.SetPods(key, addresses)
 	}
 }
 

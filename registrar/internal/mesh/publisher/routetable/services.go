@@ -20,6 +20,8 @@ type Services struct {
 	writer
 	// clusterIPs holds the addresses of the Services with rules.
 	clusterIPs map[model.ServiceKey][]netip.Addr
+	// pods holds the pods to which the rules of each headless Service apply.
+	pods map[model.ServiceKey]*routedPods
 	// cookies holds the ClusterIPs of the ports whose clusters set a cookie.
 	cookies map[servicePort][]netip.Addr
 	// built holds the virtual hosts of the last table.
@@ -39,6 +41,7 @@ type builtKey struct {
 // NewServices returns a table that is not in the cache until the first Update.
 func NewServices(cfg Config) *Services {
 	t := &Services{clusterIPs: map[model.ServiceKey][]netip.Addr{}, cookies: map[servicePort][]netip.Addr{}}
+	t.pods = map[model.ServiceKey]*routedPods{}
 	t.writer = writer{cfg: cfg, build: t.buildTables, rules: newVersions(), dirty: true}
 	return t
 }
@@ -104,6 +107,7 @@ func (t *Services) buildTables(rules results) (tables []*routev3.RouteConfigurat
 		}
 	}
 	t.built = built
+	hosts = t.appendPodHosts(hosts, rules)
 	var unrouted []netip.AddrPort
 	for p, clusterIPs := range t.cookies {
 		for _, ip := range clusterIPs {
