@@ -13,11 +13,14 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
-// ProtocolFacts holds what a node knows about the Service ports that declare no protocol.
+// ProtocolFacts holds what a node knows about the raw TCP ports that carry HTTP.
 type ProtocolFacts struct {
 	// Unmarked are the ports that the node's pods have called. Err is why they are unknown.
 	Unmarked []status.UnmarkedPort
 	Err      error
+	// Raw are the sorted namespaces whose HTTP ports have raw TCP connections from before their mark. RawProblems name the pods
+	// whose connections are unknown.
+	Raw, RawProblems []string
 	// HTTPPorts holds the namespaces' values of annotation.KeyHTTPPorts.
 	HTTPPorts map[string]string
 }
@@ -25,10 +28,10 @@ type ProtocolFacts struct {
 // checkProtocols reports the Service ports that carry HTTP without declaring it, and mistakes in annotation.KeyHTTPPorts.
 func checkProtocols(node NodeFacts) *Result {
 	f, doc := node.Protocols, node.Status
-	if len(f.Unmarked)+len(f.HTTPPorts) == 0 && f.Err == nil {
+	if len(f.Unmarked)+len(f.HTTPPorts)+len(f.Raw)+len(f.RawProblems) == 0 && f.Err == nil {
 		return nil
 	}
-	out := &Result{Unmarked: f.Unmarked}
+	out := &Result{Unmarked: f.Unmarked, Warnings: wrapMessages(f.RawProblems...)}
 	if f.Err != nil {
 		out.Warnings = append(out.Warnings, Finding{Cause: doc.Node + " cannot observe which ports carry HTTP", Detail: text.OneLine(f.Err.Error())})
 	}
@@ -44,6 +47,12 @@ func checkProtocols(node NodeFacts) *Result {
 			}
 		}
 	}
+	for _, namespace := range f.Raw {
+		out.Warnings = append(out.Warnings, newFinding(namespace, model.Problem{
+			Cause: "ports that are now HTTP still have raw TCP connections, whose requests the mesh does not see",
+			Fix:   "to make the clients connect again, run kubectl portolan reconnect --outdated -n " + namespace,
+		}))
+	}
 	out.Warnings = append(limitLines(out.Warnings), listHTTPWarnings(f.Unmarked)...)
 	return out
 }
@@ -58,10 +67,10 @@ func explainUnusedEntry(namespace string, entry annotation.PortSelector, service
 		for _, p := range s.Ports {
 			switch {
 			case !ok || !entry.Matches(name, p.Name, p.Port):
-			case !s.Carried:
+			case !s.Carried && s.HeadlessSelector == "":
 				why = s.Reason.WithEffect("the mesh does not carry " + name)
 			case p.Protocol == port.TCP.String():
-				why = model.Problem{Cause: fmt.Sprintf("port %d of %s is marked as raw TCP", p.Port, name), Fix: "change its appProtocol, its name, or its pods' " + annotation.KeyPorts}
+				why = model.Problem{Cause: fmt.Sprintf("port %d of %s is marked as raw TCP", p.Port, name), Fix: suggestOverride(entry, name, p.Port)}
 			default:
 				return model.Problem{}
 			}
@@ -73,10 +82,19 @@ func explainUnusedEntry(namespace string, entry annotation.PortSelector, service
 	return why
 }
 
+// suggestOverride returns the fix for an entry whose port is declared as raw TCP.
+func suggestOverride(entry annotation.PortSelector, service string, number uint16) string {
+	fix := "change its appProtocol, or its pods' " + annotation.KeyPorts
+	if entry.OverridesName() {
+		return fix
+	}
+	return fmt.Sprintf("write %s:%d to override the port's name, or %s", service, number, fix)
+}
+
 // listHTTPWarnings returns warnings rather than notes, because every request to such a port could fail unnoticed.
 func listHTTPWarnings(ports []status.UnmarkedPort) (warnings []Finding) {
-	for _, p := range status.SelectHTTPPorts(ports) {
-		warnings = append(warnings, newFinding(p.Service, p.Advise()))
+	for _, m := range status.PlanMarkings(ports) {
+		warnings = append(warnings, newFinding(m.Namespace, m.Advise()))
 	}
 	return limitLines(warnings)
 }
@@ -92,6 +110,8 @@ func mergeProtocols(results []Result, nodes int) Result {
 		}
 	}
 	out := mergeFindings(results, nodes)
-	out.Warnings = append(slices.DeleteFunc(out.Warnings, func(f Finding) bool { return replaced[f.String()] }), listHTTPWarnings(ports)...)
+	// A registrar of v0.6.0 words its advice differently, and gives it for each port.
+	isReplaced := func(f Finding) bool { return replaced[f.String()] || strings.Contains(f.Cause, status.UnmarkedEffect) }
+	out.Warnings = append(slices.DeleteFunc(out.Warnings, isReplaced), listHTTPWarnings(ports)...)
 	return out
 }

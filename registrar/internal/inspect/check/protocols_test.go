@@ -8,19 +8,22 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
-// A port gets one warning for all nodes, and none if any node has seen another protocol.
+// A namespace gets one command for all nodes, which omits a port if any node has seen another protocol. Its raw connections get one row.
 func TestMergeProtocols(t *testing.T) {
 	t.Parallel()
-	report := func(web, proxy model.Observation) Result {
-		return *checkProtocols(NodeFacts{Protocols: ProtocolFacts{Unmarked: []status.UnmarkedPort{
-			{Service: "shop/web", Port: 80, Observation: web}, {Service: "shop/proxy", Port: 80, Observation: proxy},
+	report := func(own string, proxy model.Observation) Result {
+		return *checkProtocols(NodeFacts{Protocols: ProtocolFacts{Raw: []string{"shop"}, Unmarked: []status.UnmarkedPort{
+			{Service: "shop/" + own, Port: 80, HTTP1: 1, Annotation: new("cart")}, {Service: "shop/proxy", Port: 80, Observation: proxy},
 		}}})
 	}
-	got := mergeProtocols([]Result{
-		report(model.Observation{HTTP2: 1}, model.Observation{HTTP1: 9}), report(model.Observation{HTTP1: 1}, model.Observation{Other: 1}),
-	}, 2)
-	if len(got.Warnings) != 1 || !strings.HasPrefix(got.Warnings[0].String(), "shop/web: port 80 carries HTTP/1 and HTTP/2 ") || !strings.HasSuffix(got.Warnings[0].String(), `"http"}]'`) {
-		t.Errorf("warnings: %q", got.Warnings)
+	old := Result{
+		Unmarked: []status.UnmarkedPort{{Service: "shop/old", Port: 80, HTTP1: 1}},
+		Warnings: wrapMessages("shop/old: port 80 carries HTTP/1 but declares no protocol, so the mesh sees neither its requests nor their errors"),
+	}
+	got := mergeProtocols([]Result{report("web", model.Observation{HTTP1: 9}), report("api", model.Observation{Other: 1}), old}, 3).Warnings
+	if len(got) != 2 || !strings.HasSuffix(got[1].Fix, " kubectl annotate namespace shop --overwrite config.aether.io/http-ports=cart,api:80,old:80,web:80") ||
+		!strings.HasSuffix(got[0].Fix, " reconnect --outdated -n shop") {
+		t.Errorf("warnings: %q", got)
 	}
 }
 

@@ -93,6 +93,7 @@ func (c *Explain) addKubeFacts(ctx context.Context, call kubeCall, incomplete st
 		}
 	}
 	f.Kube.Bypasses = c.src.Bypasses.List(bypass.Selector{Namespace: pod.Namespace, Client: "pod/" + pod.Name})
+	f.Kube.Marking = c.src.findMarking(f.Kube, f.Call.KubePort())
 	markHTTPEndpoints(f.Kube.Endpoints, call.records)
 	c.addRejections(ctx, f, call.local)
 	f.Rejected = c.listRejected(pod, listKubeResources(pod, *f))
@@ -153,9 +154,6 @@ func (c kubeCall) describeService(v services.View) *explain.Kube {
 		k.Service.DeclaresTLS = slices.ContainsFunc(v.Object.Ports, func(q model.ServicePort) bool { return q.Number == p.Number && services.DeclaresTLS(q) })
 		if p.Routed {
 			k.Service.Routed, k.Service.NotCarried = true, ""
-		}
-		if p.Unmarked {
-			k.Service.Unmarked = c.src.findHTTPPort(v.Key, p.Number)
 		}
 		dialed := cmp.Or(c.f.Call.Address, c.chooseAddresses(v.ClusterIPs)[0])
 		k.Service.Failover = convertFailover(v, p, dialed)

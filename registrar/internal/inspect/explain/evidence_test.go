@@ -116,7 +116,7 @@ func TestAdviceWithWarning(t *testing.T) {
 	if got := explain.Explain(f).Advice; !strings.HasPrefix(got, "nothing needs to change") {
 		t.Errorf("without a warning: %q", got)
 	}
-	f.Kube.Service.Unmarked = &status.UnmarkedPort{Service: "shop/web", Port: 80}
+	f.Kube.Marking = &status.PlanMarkings([]status.UnmarkedPort{{Service: "shop/web", Port: 80, HTTP1: 1}})[0]
 	if got := explain.Explain(f).Advice; got != "the call works, but review the warning in the step `port`" {
 		t.Errorf("with a warning: %q", got)
 	}

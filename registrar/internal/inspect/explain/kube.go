@@ -90,14 +90,14 @@ func (f Facts) checkKubePort() finding {
 	case f.Kube.Direct || len(service.ClusterIPs) == 0: // any port can be called
 	case service.Protocol != "":
 		s.text = f.Kube.formatCalledPort(number) + " (" + service.Protocol + ")"
-		if service.Unmarked != nil {
-			s.notes, s.result = append(s.notes, service.Unmarked.Advise().String()), warned
-		}
 	case len(service.Ports) == 0:
 		s = s.observe("the Kubernetes Service %s has no TCP port", service.Name).failAsObserved(fmt.Sprintf("add port %d to it", number))
 	default:
 		s = s.fail(fmt.Sprintf("the Kubernetes Service %s has no TCP port %d, only %s", service.Name, number, f.Kube.formatPorts()),
 			cmp.Or(f.Kube.suggestOtherNumber(number), "call one of its ports, or add the port to the Service")).observe("the Kubernetes Service %s has no TCP port %d", service.Name, number)
+	}
+	if f.Kube.Marking != nil {
+		s.notes, s.result = append(s.notes, f.Kube.Marking.Advise().String()), warned
 	}
 	if f.Call.Port == 0 {
 		s.notes = append(s.notes, "HTTP clients use port 80 by default")

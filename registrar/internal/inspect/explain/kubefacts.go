@@ -31,6 +31,8 @@ type Kube struct {
 	Domain string `json:"domain,omitempty"`
 	// Bypasses are the caller's plaintext connections that are older than the label, to any target.
 	Bypasses status.BypassReport `json:"bypasses,omitzero"`
+	// Marking is set if the called port is raw TCP, and the node's connections to it were all HTTP.
+	Marking *status.Marking `json:"marking,omitempty"`
 	// Incomplete is why these facts may be missing or outdated.
 	Incomplete string `json:"incomplete,omitempty"`
 }
@@ -51,8 +53,6 @@ type KubeService struct {
 	DeclaresTLS bool `json:"declaresTLS,omitempty"`
 	// UnmatchedSelector is the selector if the Service has no endpoints.
 	UnmatchedSelector string `json:"unmatchedSelector,omitempty"`
-	// Unmarked is set if the called port declares no protocol, and the node's connections to it were all HTTP.
-	Unmarked *status.UnmarkedPort `json:"unmarked,omitempty"`
 	// Affinity is set for sessionAffinity: ClientIP.
 	Affinity bool `json:"affinity,omitempty"`
 	// NotCarried is why the mesh does not carry the Service.

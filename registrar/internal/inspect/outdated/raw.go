@@ -27,14 +27,14 @@ type Destinations interface {
 // rawTarget is a port of a Service or a pod.
 type rawTarget struct{ namespace, text string }
 
-// CountRaw counts the raw TCP connections to ports that have since become HTTP, by the namespace of the port.
-func (f Finder) CountRaw() (counts map[string]int, problems []string) {
+// ListRawNamespaces returns the sorted namespaces whose HTTP ports have raw TCP connections from this node.
+func (f Finder) ListRawNamespaces() (namespaces, problems []string) {
 	var report status.BypassReport
-	counts = map[string]int{}
 	for _, g := range f.listRawGroups(bypass.Selector{}, &report) {
-		counts[g.target.namespace] += len(g.Accepted)
+		namespaces = append(namespaces, g.target.namespace)
 	}
-	return counts, report.Problems
+	slices.Sort(namespaces)
+	return slices.Compact(namespaces), report.Problems
 }
 
 // listRawGroups returns the connections that a listener for raw TCP has accepted, although the listener for HTTP would get them

@@ -86,8 +86,9 @@ func (e *Engine) listBackends(s *model.KubeService, at netip.AddrPort) (b Backen
 
 // resolvePort joins a Service port with the Service's slices and the records.
 func (e *Engine) resolvePort(s *model.KubeService, p model.ServicePort) PortView {
-	out := PortView{Name: p.Name, Number: p.Number, Index: p.Index}
+	out := PortView{Name: p.Name, Number: p.Number}
 	out.Protocol, out.Unmarked = e.chooseProtocol(s.Key, p, e.slicesOf[s.Key].listTargets(p.Name)...)
+	out.IsAlwaysTCP = out.Protocol == port.TCP && p.AppProtocol != ""
 	byPort, _ := s.ParseBalancing()
 	ofService, ofPods := byPort.Find(p.Number), annotation.Balancing{}
 	for _, ip := range s.ClusterIPs {
@@ -104,7 +105,7 @@ func (e *Engine) resolvePort(s *model.KubeService, p model.ServicePort) PortView
 				ofPod = r.balancing.Find(c.port)
 				view.Pod, view.Identity, view.MayBeClosed = r.pod, r.identity.Value(), r.omitsClosed
 				if slices.Contains(r.tcpPorts, c.port) {
-					out.Protocol, out.Unmarked = port.TCP, false
+					out.Protocol, out.Unmarked, out.IsAlwaysTCP = port.TCP, false, true
 				}
 			}
 			ofPods, view.SlowStart = ofPods.Merge(ofPod), findSlowStart(ofService.Or(ofPod).SlowStart(), r, c.SliceEndpoint)

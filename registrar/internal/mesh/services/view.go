@@ -97,12 +97,12 @@ func (v View) Carried() bool { return v.Reason == "" }
 type PortView struct {
 	Name   string
 	Number uint16
-	// Index is the position in the Service's spec.ports.
-	Index int
 	// Protocol is what the port or its namespace declares, or port.TCP if the annotation of an endpoint's pod says so.
 	Protocol port.Protocol
 	// Unmarked is set if the port is raw TCP only by default.
 	Unmarked bool
+	// IsAlwaysTCP is set if appProtocol or the pod of an endpoint declares raw TCP, which no entry of the namespace overrides.
+	IsAlwaysTCP bool
 	// Routed is set if routes apply to the port. The mesh then carries it, whatever the Service's Reason.
 	Routed bool
 	// Balancing holds the Service's settings, and those of its pods where it has none.
