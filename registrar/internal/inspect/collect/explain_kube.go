@@ -93,6 +93,7 @@ func (c *Explain) addKubeFacts(ctx context.Context, call kubeCall, incomplete st
 		}
 	}
 	f.Kube.Bypasses = c.src.Bypasses.List(bypass.Selector{Namespace: pod.Namespace, Client: "pod/" + pod.Name})
+	c.addHeadlessParent(f.Kube)
 	f.Kube.Marking = c.src.findMarking(f.Kube, f.Call.KubePort())
 	markHTTPEndpoints(f.Kube.Endpoints, call.records)
 	c.addRejections(ctx, f, call.local)

@@ -65,8 +65,8 @@ type serviceView struct {
 	Refused        []refusalView
 	// Requests starts with the failing routes.
 	Requests []*routeView
-	// Unmarked are the ports that carry HTTP without declaring it.
-	Unmarked []status.UnmarkedPort
+	// Marking is the advice for the namespace, if one of the ports carries HTTP as raw TCP.
+	Marking *status.Marking
 	// Plaintext counts the connections from outside the mesh to the service's pods.
 	Plaintext []status.PlaintextCount
 }
@@ -85,7 +85,7 @@ type portView struct {
 	// Routed and Imported are as in reading.Port, and FailedOverTo is its Peer.
 	Routed, Imported bool
 	FailedOverTo     string
-	// CarriesHTTP is set if the port is in serviceView.Unmarked.
+	// CarriesHTTP is set if the port is in serviceView.Marking.
 	CarriesHTTP bool
 	// IsSlow is set if the port is much slower than its baseline.
 	IsSlow bool

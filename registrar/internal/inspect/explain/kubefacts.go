@@ -31,6 +31,10 @@ type Kube struct {
 	Domain string `json:"domain,omitempty"`
 	// Bypasses are the caller's plaintext connections that are older than the label, to any target.
 	Bypasses status.BypassReport `json:"bypasses,omitzero"`
+	// Headless is the namespace/name of the headless Service that leads to a direct call's port. RoutedPort is that Service's own
+	// port if its routes apply.
+	Headless   string `json:"headless,omitempty"`
+	RoutedPort uint16 `json:"routedPort,omitempty"`
 	// Marking is set if the called port is raw TCP, and the node's connections to it were all HTTP.
 	Marking *status.Marking `json:"marking,omitempty"`
 	// Incomplete is why these facts may be missing or outdated.
