@@ -144,7 +144,7 @@ func TestNewNamespace(t *testing.T) {
 	if (len(notFound) > 0) != strings.Contains(fmt.Sprint(r.Warnings), "with 404") || *oldest && len(notFound) != 3 {
 		t.Errorf("check has the warnings %q", r.Warnings)
 	}
-	if !strings.Contains(fmt.Sprint(r.Problems), "portolan-startup-taint or its binding is missing") {
+	if !strings.Contains(fmt.Sprint(r.Problems), "the policy binding portolan-startup-taint is missing") {
 		t.Errorf("without a binding, check has the problems %q", r.Problems)
 	}
 }

@@ -1,6 +1,7 @@
 package check
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
@@ -17,30 +18,85 @@ func checkAdmission(ctx context.Context, f ClusterFacts) *Result {
 	if err != nil {
 		return &Result{Found: foundUntested + "the admission policies cannot be listed: " + text.OneLine(err.Error()), Untested: true}
 	}
-	if a == nil {
-		return nil
-	}
-	return judgeAdmission(*a)
+	return judgeAdmission(a)
 }
 
-// judgeAdmission returns nil if all policies exist, and check all objects.
-func judgeAdmission(a kubectl.Admission) *Result {
-	out := &Result{}
-	addMissing := func(isProblem bool, effect string, names ...string) {
-		for _, name := range names {
-			if len(a.Resources[name]) == 0 {
-				out.add(isProblem, Finding{Cause: "the policy " + name + " or its binding is missing, so " + effect, Fix: "apply the chart or the manifests again"})
-			}
+// ownPolicy is one of the mesh's admission policies.
+type ownPolicy struct {
+	name string
+	// bindings is nil if the only binding has the policy's name.
+	bindings []string
+	// risk is what the mesh can do without the policy. It is empty if the policy only rejects mistakes.
+	risk string
+	// isNew is set if v0.6.0 lacks the policy, and isFederated if only a mesh with federation has it.
+	isNew, isFederated bool
+}
+
+func listOwnPolicies() []ownPolicy {
+	const otherNodes = "a registrar can change other nodes' objects"
+	return []ownPolicy{
+		{name: "portolan-serviceendpoints", risk: otherNodes},
+		{name: "portolan-certificaterequests", risk: otherNodes},
+		{name: "portolan-startup-taint", risk: "the mesh can change any field of any Node", isNew: true},
+		{name: "portolan-old-pods", risk: "the controller can change the images of the mesh's pods", isNew: true},
+		{name: "portolan-importedservices", risk: "whoever may write ImportedServices can redirect calls", isFederated: true},
+		{name: "portolan-federationpeers", isNew: true, isFederated: true},
+		{name: "portolan-access-rules"},
+		{name: "portolan-services-label", bindings: []string{"portolan-services-label-removed", "portolan-services-label-changed"}},
+		{name: "portolan-misplaced-keys"},
+		{name: "portolan-stray-keys"},
+		{name: "portolan-invalid-values"},
+	}
+}
+
+// listMissing returns the names of the policy and its bindings, as far as the cluster lacks them.
+func (p ownPolicy) listMissing(a kubectl.Admission) (missing []string) {
+	if len(a.Resources[p.name]) == 0 {
+		return []string{"the policy " + p.name}
+	}
+	if p.bindings == nil {
+		p.bindings = []string{p.name}
+	}
+	for _, name := range p.bindings {
+		if a.Bindings[name] != p.name {
+			missing = append(missing, "the policy binding "+name)
 		}
 	}
-	addMissing(true, "a registrar can change other nodes' objects", "portolan-serviceendpoints", "portolan-certificaterequests")
-	if a.PatchesNodes {
-		addMissing(true, "the mesh can change any field of any Node", "portolan-startup-taint")
-		addMissing(true, "the controller can change the images of the mesh's pods", "portolan-old-pods")
+	return missing
+}
+
+// listExpectedPolicies returns the policies of the installed release and components. Where the roles do not show those, as after a
+// failed installation or without permission, the other policies do.
+func listExpectedPolicies(a kubectl.Admission) []ownPolicy {
+	all := listOwnPolicies()
+	hasAny := func(selects func(ownPolicy) bool) bool {
+		return slices.ContainsFunc(all, func(p ownPolicy) bool {
+			return selects(p) && (len(a.Resources[p.name]) > 0 || a.Bindings[p.name] != "")
+		})
+	}
+	if len(a.Roles) == 0 && !hasAny(func(ownPolicy) bool { return true }) {
+		return nil
+	}
+	isNew := a.PatchesNodes || !a.Roles[kubectl.ControllerRole] && hasAny(func(p ownPolicy) bool { return p.isNew })
+	isFederated := a.Roles[kubectl.FederationRole] || a.Roles == nil && hasAny(func(p ownPolicy) bool { return p.isFederated })
+	return slices.DeleteFunc(all, func(p ownPolicy) bool { return p.isNew && !isNew || p.isFederated && !isFederated })
+}
+
+// judgeAdmission returns nil if all policies exist and check all objects, or if the mesh's manifests are not installed.
+func judgeAdmission(a kubectl.Admission) *Result {
+	expected, out := listExpectedPolicies(a), &Result{}
+	if expected == nil && a.Roles == nil {
+		return &Result{Found: foundUntested + "the mesh has no admission policy, and its ClusterRoles cannot be listed", Untested: true}
+	} else if expected == nil {
+		return nil
+	}
+	for _, p := range expected {
+		for _, missing := range p.listMissing(a) {
+			effect := cmp.Or(p.risk, "the API server accepts some mistakes")
+			out.add(p.risk != "", Finding{Cause: missing + " is missing, so " + effect, Fix: "apply the chart or the manifests again"})
+		}
 	}
 	ofWorkloads := []string{"portolan-misplaced-keys", "portolan-stray-keys", "portolan-invalid-values"}
-	addMissing(false, "the API server accepts some mistakes", append([]string{"portolan-access-rules", "portolan-services-label"}, ofWorkloads...)...)
-
 	matchesWorkloads := slices.ContainsFunc(ofWorkloads, func(name string) bool {
 		return slices.ContainsFunc(a.Resources[name], func(resource string) bool { return resource != "namespaces" })
 	})
