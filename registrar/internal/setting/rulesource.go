@@ -35,30 +35,29 @@ func (w Workload) SelectRuleSource() *RuleSource {
 
 // Admission asks that a port admit a call that it refuses.
 type Admission struct {
-	Call access.Call
+	Call access.Call `json:"call"`
 	// Entries decide the call's port at the service's pods. The command does not replace those that differ from the pod's entry.
-	Entries []access.Entry
+	Entries []access.Entry `json:"entries,omitempty"`
 	// IsDryRun selects the dry run instead of the enforced rule.
-	IsDryRun bool
+	IsDryRun bool `json:"isDryRun,omitempty"`
 }
 
-// FormatAdmission returns the command that applies AdmitCall to the pod's rule, on the pod template or the Namespace. It
-// changes no other port or service. It returns "" if s is nil, or if there is no such command.
-func (s *RuleSource) FormatAdmission(a Admission) string {
+// planAdmission returns the key with the value that admits a call. ok is false if s is nil, or if there is no such value.
+func (s *RuleSource) planAdmission(a Admission) (k Key, ok bool) {
 	if s == nil || len(s.Names) == 0 {
-		return ""
+		return k, false
 	}
 	before, err := s.resolveRule(a.IsDryRun)
 	if err != nil {
-		return ""
+		return k, false
 	}
 	current := before.Find(a.Call.Port)
 	wanted, ok := AdmitCall(current, a.Call)
 	if !ok || wanted.HasSameCallers(current) { // the annotations may have changed since the refusal
-		return ""
+		return k, false
 	}
 	isUniform := !slices.ContainsFunc(a.Entries, func(e access.Entry) bool { return !e.HasSameCallers(current) })
-	return s.formatEdit(s.chooseKey(current.Origin, isUniform, a.IsDryRun), access.Rule{wanted}, before, a.IsDryRun)
+	return s.planEdit(s.chooseKey(current.Origin, isUniform, a.IsDryRun), access.Rule{wanted}, before, a.IsDryRun)
 }
 
 // FormatOpening returns the command that gives an entry to each of these ports, which have none. The entries admit peers,
@@ -79,20 +78,22 @@ func (s *RuleSource) FormatOpening(ports []uint16) string {
 	hasOwnRule := s.PodKeys[annotation.KeyAllow] != ""
 	preferred := s.chooseKey(access.Origin{OnNamespace: !hasOwnRule}, true, false)
 	other := s.chooseKey(access.Origin{OnNamespace: hasOwnRule}, true, false)
-	return cmp.Or(s.formatEdit(preferred, wanted, before, false), s.formatEdit(other, wanted, before, false))
+	for _, k := range []Key{preferred, other} {
+		if k, ok := s.planEdit(k, wanted, before, false); ok && k.formatCommand(k.Value) != "" {
+			return k.formatCommand(k.Value)
+		}
+	}
+	return ""
 }
 
-// formatEdit returns the command that adds entries to a key, or "" if that would not change exactly these entries of the rule.
-func (s *RuleSource) formatEdit(k Key, wanted, before access.Rule, isDryRun bool) string {
+// planEdit returns a key with further entries. ok is false if that would not change exactly these entries of the rule.
+func (s *RuleSource) planEdit(k Key, wanted, before access.Rule, isDryRun bool) (_ Key, ok bool) {
 	written, _ := access.Parse(k.Value, access.Origin{}) // the key may not exist yet
 	k.Value = access.Merge(wanted, written).String()
 
 	// The pod may not declare the port, or its own keys may limit the key of an alias.
 	after, err := s.withKey(k).resolveRule(isDryRun)
-	if err != nil || after.String() != access.Merge(wanted, before).String() {
-		return ""
-	}
-	return k.formatCommand(k.Value)
+	return k, err == nil && after.String() == access.Merge(wanted, before).String()
 }
 
 func (s *RuleSource) resolveRule(isDryRun bool) (access.Rule, error) {

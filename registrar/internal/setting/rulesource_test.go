@@ -10,7 +10,7 @@ import (
 )
 
 // One command admits several callers. There is none if it would admit others, discard an edit, or have no effect.
-func TestFormatAdmission(t *testing.T) {
+func TestMergeGrants(t *testing.T) {
 	t.Parallel()
 	type keys = map[string]string
 	const web, alias = annotation.KeyAllowPrefix + "web", annotation.KeyAllowPrefix + "app"
@@ -33,7 +33,11 @@ func TestFormatAdmission(t *testing.T) {
 			Object: model.ObjectRef{Kind: "Pod", Namespace: "shop", Name: "web-1"},
 		}
 		admission := setting.Admission{Call: access.Call{Port: 80, Caller: access.Caller{ID: tt.caller}, TrustDomain: "td"}}
-		if got := w.SelectRuleSource().FormatAdmission(admission); got != tt.want {
+		var got string
+		for _, edit := range setting.MergeGrants([]setting.Grant{{Admission: admission, Source: w.SelectRuleSource()}}) {
+			got += edit.Command
+		}
+		if got != tt.want {
 			t.Errorf("%s: got %q, want %q", name, got, tt.want)
 		}
 	}

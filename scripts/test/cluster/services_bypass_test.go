@@ -62,13 +62,11 @@ func TestToolsAgreeWithCapture(t *testing.T) {
 		"encrypted: no, pools/server:8080 and pools/server:9090 accepted")
 	c.awaitPlugin(t, 0, []string{"access", "-n", namespace}, `pod pools/reset-.* in plaintext`)
 	awaitConsole := c.startConsole(t)
-	awaitConsole("?namespace="+namespace, "Plaintext 4 open .* plaintext pools/reset → pools/server:9090 connected before")
-	findings := c.awaitPlugin(t, 2, []string{"check", "--strict"},
-		"deploy/restarted in pools still has plaintext connections to pools/server:80", "deploy/reset in pools still has plaintext connections to pools/server:9090")
+	awaitConsole("?namespace="+namespace, "Plaintext 4 open .* plaintext Clients in pools connected before")
+	c.awaitPlugin(t, 2, []string{"check", "--strict"}, `\d+ workloads in .*pools.* still have plaintext connections`, "kubectl portolan reconnect ")
 
-	c.runScript(t, regexp.MustCompile("kubectl [^`]* restart deploy/restarted").FindString(findings))
-	reconnect := strings.Fields(regexp.MustCompile("reconnect [^`]* deploy/reset").FindString(findings))
-	c.awaitPlugin(t, 0, reconnect, "reset 2 plaintext connections")
+	c.kubectl(t, "-n", namespace, "rollout", "restart", "deploy/restarted")
+	c.awaitPlugin(t, 0, []string{"reconnect", "-n", namespace, "deploy/reset"}, "reset 2 plaintext connections")
 	c.kubectl(t, "-n", namespace, "rollout", "status", "--timeout=2m", "deploy/restarted")
 	compare(mutualTLS, 0, "with mutual TLS; the last")
 	awaitConsole("?namespace="+namespace, "Plaintext 0 ")
@@ -76,7 +74,7 @@ func TestToolsAgreeWithCapture(t *testing.T) {
 		t.Errorf("top still reports the old connections:\n%s", out)
 	}
 	// The exit status depends on the other tests.
-	if out, _ := c.runPlugin(t, "check"); strings.Contains(out, "in pools still has") || !strings.Contains(out, " passed") {
+	if out, _ := c.runPlugin(t, "check"); regexp.MustCompile(`pools.* still ha(s|ve) plaintext`).MatchString(out) || !strings.Contains(out, " passed") {
 		t.Errorf("check after the restart:\n%s", out)
 	}
 }

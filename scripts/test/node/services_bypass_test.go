@@ -42,11 +42,11 @@ func TestConnectionsOlderThanLabel(t *testing.T) {
 	nodetest.AwaitCaptured(t, client, server)
 	awaitIdentity(t, client, web.Address(80), true)
 	kept = append(kept, holdTCP(t, client, web.Address(81)), holdTCP(t, client, podAddress(server, 5432)))
-	const finding, restart = "sts/buyer in shop still has plaintext connections to ", " .*kubectl -n shop rollout restart sts/buyer"
-	awaitRegistrarOutput(t, c.node, "check --strict", 2, finding+"shop/web:80"+restart, finding+"pod shop/web-1:5432", `port 5432: \d+ admitted, 0 refused, 2 open now`)
-	awaitRegistrarOutput(t, c.node, "status", 0, finding+"shop/web:80"+restart)
-	awaitVerdict(t, c.node, "shop/client web:80", 0, "with mutual TLS on new connections; .* still has 1 plaintext connection"+restart)
-	awaitPage(t, startConsole(t, c.node), "plaintext shop/buyer → shop/web:80 connected before"+restart)
+	const finding, fix = "sts/buyer in shop still has plaintext connections to pod shop/web-1:5432 and shop/web:80", " .*kubectl portolan reconnect -n shop sts/buyer"
+	awaitRegistrarOutput(t, c.node, "check --strict", 2, finding+fix, `port 5432: \d+ admitted, 0 refused, 2 open now`)
+	awaitRegistrarOutput(t, c.node, "status", 0, finding+fix)
+	awaitVerdict(t, c.node, "shop/client web:80", 0, "with mutual TLS on new connections; .* still has 1 plaintext connection"+fix)
+	awaitPage(t, startConsole(t, c.node), "plaintext Clients in shop connected before"+fix)
 
 	awaitRegistrarOutput(t, c.node, "reconnect -n shop --dry-run", 0, "shop/client sts/buyer shop/web:80 1", "would reset 2 ")
 	awaitRegistrarOutput(t, c.node, "reconnect -n other", 0, "^reset 0 ")

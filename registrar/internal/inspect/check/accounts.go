@@ -76,6 +76,7 @@ func verifyAccounts(ctx context.Context, cluster *kubectl.Cluster, c Result) Res
 		e.Causes = slices.DeleteFunc(e.Causes, func(cause diagnosis.Cause) bool {
 			return cause.Severity == diagnosis.Note && !slices.ContainsFunc(cause.Callers, mayExist)
 		})
+		c.Refused = slices.DeleteFunc(c.Refused, func(call RefusedCall) bool { return !mayExist(call.formatCaller()) })
 	}
 	refused := map[string][]string{} // by finding
 	for _, use := range uses {

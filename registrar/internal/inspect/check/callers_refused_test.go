@@ -8,6 +8,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/audit"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/diagnosis"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
 // A caller with a long history cannot hide that a newer caller keeps being refused.
@@ -49,6 +50,23 @@ func TestRefusesPlaintext(t *testing.T) {
 		f.checkRefusals(s, s.Ports[0], &out)
 		if causes := out.Evidence.Causes; len(causes) != 1 || causes[0].RefusesPlaintext != tt.want {
 			t.Errorf("%s: got %+v, want RefusesPlaintext to be %t", name, causes, tt.want)
+		}
+	}
+}
+
+// A pod's refused plaintext stops counting once the pod has joined the mesh and the port has served it.
+func TestRefusedClientJoins(t *testing.T) {
+	t.Parallel()
+	for served, want := range map[time.Duration]Health{-time.Minute: Warning, 0: Healthy} {
+		f, address := newFailingCalls(""), netip.MustParseAddr("10.1.0.7")
+		f.Records = []model.Endpoint{{Identity: model.Identity{TrustDomain: "td", Namespace: "shop", Account: "a"}, Addresses: []netip.Addr{address}}}
+		f.Callers = newRefusal(parseRule(t, "80=mesh"), f.Now)
+		f.Callers.Report.Services[0].Ports[0].Callers = []audit.Seen{
+			{Caller: access.Caller{ID: "spiffe://td/ns/shop/sa/a"}, Verdict: audit.Allowed, Passed: 1, LastPassed: f.Now.Add(served)},
+			{Caller: access.Caller{Address: address}, Pod: "shop/a-1", Captured: true, Verdict: audit.Refused, Refused: 9, LastRefused: f.Now.Add(-time.Second)},
+		}
+		if got := runCheck(t, f, callersID); got.Health() != want {
+			t.Errorf("served %s from now: got %+v", served, got)
 		}
 	}
 }

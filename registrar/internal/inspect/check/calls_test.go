@@ -3,6 +3,7 @@ package check
 import (
 	"errors"
 	"fmt"
+	"net/netip"
 	"strings"
 	"testing"
 	"time"
@@ -88,6 +89,26 @@ func TestCalls(t *testing.T) {
 		}
 	}
 	forget := func(f *NodeFacts, _ *traffic.Recent) { f.Status.Services = nil }
+	route := func(rule status.RouteRule, first edit) edit {
+		return func(f *NodeFacts, r *traffic.Recent) {
+			first(f, r)
+			rule.Port = 80
+			f.Status.Routes = []status.RouteParent{{Service: "shop/web", Rules: []status.RouteRule{rule}}}
+		}
+	}
+	narrow, whole := status.RouteRule{Match: "GET"}, status.RouteRule{Match: status.AnyRequest, Backends: []status.RouteBackend{{Service: "shop/v2"}}}
+	useService := func(isCarried bool) edit {
+		return func(f *NodeFacts, _ *traffic.Recent) {
+			f.Status.Services, f.Status.KubeServices = nil, []status.KubeService{newCarriedService("shop/web")}
+			s := &f.Status.KubeServices[0]
+			s.Carried, s.ClusterIPs = isCarried, []netip.Addr{netip.MustParseAddr("10.96.0.1")}
+			s.Ports = []status.KubeServicePort{{Port: 80, Protocol: "http", Endpoints: 1, MutualTLS: 1}}
+		}
+	}
+	callPodIP := func(f *NodeFacts, r *traffic.Recent) {
+		f.Status.Services, r.Protocol = nil, "tcp"
+		f.Records = []model.Endpoint{{Identity: model.Identity{Namespace: "shop", Account: "web"}, Metadata: map[string]string{model.ServicesKey: "1"}}}
+	}
 	const (
 		all       = " (20 of 20 calls failed, from shop/a)"
 		unreached = "shop/web port 80: no connection to the pod"
@@ -119,30 +140,50 @@ func TestCalls(t *testing.T) {
 		"ready again":       {outcome.NoReadyPod, unchanged, Warning, "has a ready pod now"},
 		"wrong port":        {outcome.NoRoute, setPorts(status.ServicePort{Port: 81, Advertised: 1}), Warning, "correct the client, or add the port"},
 		"port added":        {outcome.NoRoute, unchanged, Warning, "has a ready pod now"},
-		"protocol fixed":    {outcome.NotHTTP, setPorts(status.ServicePort{Port: 80, Protocol: "tcp", Advertised: 1}), Warning, "protocol has changed"},
+		"protocol fixed":    {outcome.NotHTTP, setPorts(status.ServicePort{Port: 80, Protocol: "tcp", Advertised: 1}), Healthy, "protocol has changed"},
+		"version fixed":     {outcome.ProtocolError, setPorts(status.ServicePort{Port: 80, Protocol: "h2", Advertised: 1}), Warning, "protocol has changed"},
 		"pods deleted":      {outcome.PodNotReached, setPorts(), Warning, "has no pods in the mesh now"},
-		"service deleted":   {outcome.NoReadyPod, forget, Warning, "has no pods in the mesh now"},
-		"pod address":       {outcome.PodNotReached, forget, Failing, all},
+		"service deleted":   {outcome.NoReadyPod, forget, Healthy, "the service no longer exists"},
+		"pod address":       {outcome.PodNotReached, callPodIP, Failing, all},
 		"caller deleted":    {outcome.PodNotReached, func(f *NodeFacts, _ *traffic.Recent) { f.Calls.Pods = nil }, Healthy, "the calling pod no longer exists"},
 		"foreign caller":    {outcome.PodNotReached, func(_ *NodeFacts, r *traffic.Recent) { r.Caller = "spiffe://b/\x1b" }, Failing, `from spiffe://b/\x1b)`},
 		"mostly the server": {outcome.ServerError, func(_ *NodeFacts, r *traffic.Recent) { r.Failures[outcome.PodNotReached] = 1 }, Warning, outcome.ServerError.Describe()},
 		"no calls":          {"", func(f *NodeFacts, _ *traffic.Recent) { f.Calls.Recent = nil }, Healthy, "ok no recent calls"},
 		"no counters":       {"", func(f *NodeFacts, _ *traffic.Recent) { f.Calls.Err = errors.New("refused") }, Warning, "not checked"},
 
-		"some errors of the application": {outcome.ServerError, fail(9), Healthy, "note: shop/web port 80: the application returned an error (9 of 20 calls failed"},
-		"half of its calls":              {outcome.ServerError, fail(10), Warning, "(10 of 20 calls failed"},
-		"its pods are deleted":           {outcome.ServerError, forget, Healthy, "the called pods no longer exist"},
+		"some errors of the application": {outcome.ServerError, fail(3), Healthy, "note: shop/web port 80: the application returned an error (3 of 20 calls failed"},
+		"a fifth of its calls":           {outcome.ServerError, fail(4), Warning, "(4 of 20 calls failed"},
+		"its pods are deleted":           {outcome.ServerError, setPorts(), Healthy, "the called pods no longer exist"},
 		"ready again for a minute":       {outcome.NoReadyPod, later(unchanged), Healthy, "the port has a ready pod now"},
 		"still no ready pod":             {outcome.NoReadyPod, later(setPorts(status.ServicePort{Port: 80, Advertised: 1})), Warning, all},
+
+		"route deleted":      {outcome.InvalidRoute, unchanged, Healthy, "no rule of the port's routes fails now"},
+		"backend added":      {outcome.InvalidRoute, route(whole, unchanged), Healthy, "no rule of the port's routes fails now"},
+		"final rule added":   {outcome.NoMatchingRule, route(whole, unchanged), Healthy, "has a destination now"},
+		"Service is ready":   {outcome.NoReadyPod, useService(true), Healthy, "the port has a ready pod now"},
+		"Service is carried": {outcome.PodNotReached, useService(true), Failing, all},
+		"Service has left":   {outcome.PodNotReached, useService(false), Healthy, "the mesh no longer carries the Service"},
+		"pods replaced":      {outcome.ServerError, func(f *NodeFacts, r *traffic.Recent) { f.Calls.Replaced = map[traffic.Flow]bool{r.Flow: true} }, Healthy, "have since been replaced"},
+		"caller has left": {outcome.PodNotReached, func(f *NodeFacts, _ *traffic.Recent) {
+			f.Calls.Pods[0].Unnamed, f.Calls.Pods[0].Services.State = true, model.ServicesStandby
+		}, Healthy, "the calling pod has left the mesh"},
+		"refusing Service deleted": {"", func(f *NodeFacts, r *traffic.Recent) {
+			deny(20, 1)(f, r)
+			forget(f, r)
+		}, Healthy, "the service no longer exists"},
+		"one old connection": {"", func(f *NodeFacts, r *traffic.Recent) {
+			r.Protocol, r.Failed, r.Failures, r.Open = "tcp", 0, nil, 1
+			f.Now = f.Now.Add(2 * callWarningTimeout)
+		}, Healthy, "the mesh cannot see errors inside raw TCP"},
 
 		"one plaintext endpoint":  {outcome.PodNotReached, addPlaintext(0, 0), Healthy, few},
 		"others succeed later":    {outcome.PodNotReached, addPlaintext(0, time.Second), Healthy, few},
 		"others succeeded before": {outcome.PodNotReached, addPlaintext(0, -time.Second), Failing, unreached},
 		"both kinds of endpoints": {outcome.PodNotReached, addPlaintext(87, 0), Failing, "(90 of 90 calls failed"},
-		"route without a backend": {outcome.InvalidRoute, setPorts(), Failing, outcome.InvalidRoute.Describe() + all},
-		"no matching rule":        {outcome.NoMatchingRule, unchanged, Warning, "unless the 404 is intended, add a final rule"},
-		"some match no rule":      {outcome.NoMatchingRule, forward(60), Warning, "unless the 404 is intended, add a final rule"},
-		"most match a rule":       {outcome.NoMatchingRule, forward(980), Healthy, "(20 of 1000 calls failed"},
+		"route without a backend": {outcome.InvalidRoute, route(narrow, setPorts()), Failing, outcome.InvalidRoute.Describe() + all},
+		"no matching rule":        {outcome.NoMatchingRule, route(narrow, unchanged), Warning, "unless the 404 is intended, add a final rule"},
+		"some match no rule":      {outcome.NoMatchingRule, route(narrow, forward(60)), Warning, "unless the 404 is intended, add a final rule"},
+		"most match a rule":       {outcome.NoMatchingRule, route(narrow, forward(980)), Healthy, "(20 of 1000 calls failed"},
 		"other backends work":     {outcome.PodNotReached, forward(980), Failing, all},
 		"all denied":              {"", deny(20, 1), Warning, "shop/web port 80: not allowed by the access rule (20 of 21 calls refused, from shop/a)"},
 		"most denied":             {"", deny(15, 1), Warning, "(15 of 21 calls refused"},
@@ -183,6 +224,7 @@ func TestCallsAreLimited(t *testing.T) {
 		r := f.Calls.Recent[0]
 		r.Service = fmt.Sprint("shop/s", i)
 		f.Calls.Recent = append(f.Calls.Recent, r)
+		f.Status.Services = append(f.Status.Services, status.Service{Service: r.Service, Ports: f.Status.Services[0].Ports})
 	}
 	if got := runCheck(t, f, callsID).Problems; len(got) != maxNotes+1 || got[maxNotes].Cause != "and 4950 more" {
 		t.Errorf("got %d problems", len(got))

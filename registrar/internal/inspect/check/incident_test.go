@@ -3,6 +3,7 @@ package check
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -64,19 +65,34 @@ func newCanaryNode(t *testing.T, workloads ...string) NodeFacts {
 // checkTwoNodes returns the results of a cluster of two equal nodes, without the checks that need the API.
 func checkTwoNodes(t *testing.T, f NodeFacts) []Result {
 	t.Helper()
+	return checkNodesTogether(t, f, f)
+}
+
+// checkNodesTogether is like checkTwoNodes, for any nodes.
+func checkNodesTogether(t *testing.T, nodes ...NodeFacts) []Result {
+	t.Helper()
 	var cluster ClusterFacts
-	for _, name := range []string{"node1", "node2"} {
-		report := NodeReport{Node: kubectl.Node{Name: name}}
+	for i, f := range nodes {
+		report := NodeReport{Node: kubectl.Node{Name: fmt.Sprint("node", i+1)}}
 		raw, err := json.Marshal(f.Check())
 		if err := errors.Join(err, json.Unmarshal(raw, &report.Results)); err != nil {
 			t.Fatal(err)
 		}
 		cluster.Nodes = append(cluster.Nodes, report)
 	}
-	return addRows(cluster.mergeResults(), 2)
+	return addRows(cluster.mergeResults(), len(nodes))
 }
 
-// The cause has one row for all nodes, before any other warning, and the canary's errors are its detail.
+func findResult(t *testing.T, results []Result, name string) Result {
+	t.Helper()
+	i := slices.IndexFunc(results, func(r Result) bool { return r.Name == name })
+	if i < 0 {
+		t.Fatalf("no check %q in %+v", name, results)
+	}
+	return results[i]
+}
+
+// The cause has one row for all nodes, before any other warning, and names the canary's errors, which keep their own row.
 func TestCanaryIncident(t *testing.T) {
 	t.Parallel()
 	f := newCanaryNode(t, "client", "web", "web-v2", "catalog", "votes")
@@ -88,7 +104,7 @@ func TestCanaryIncident(t *testing.T) {
 	if err := NewReport(checkTwoNodes(t, f)).Print(&out, false); err != nil {
 		t.Fatal(err)
 	}
-	const want = `warning: shop/catalog port 80→8080 has an access rule that refuses ns/shop/sa/web-v2 (20 of 200 calls refused), and 2 more findings
+	const want = `warning: shop/catalog port 80→8080 has an access rule that refuses ns/shop/sa/web-v2 (20 of 200 calls refused), and 3 more findings
 
 callers   warning: shop/catalog port 80→8080 has an access rule that refuses ns/shop/sa/web-v2 (20 of 200 calls refused)
             detail: this is probably why 20 of 20 calls to shop/web-v2 port 80 failed; the rule is "8080=ns/shop/sa/web" in inbound.aether.io/allow on the pod
@@ -96,6 +112,9 @@ callers   warning: shop/catalog port 80→8080 has an access rule that refuses n
 faults    warning: shop/catalog port 80→8080 has an injected fault
             detail: 8080 from=mesh delay=1s percent=100 until=2026-01-01T00:10:00Z
             fix: to end it now, run 'kubectl portolan fault -n shop deploy/catalog --clear'
+calls     warning: shop/web-v2 port 80: the application returned an error (20 of 20 calls failed, from shop/client)
+            detail: this is probably because of the finding about shop/catalog port 80
+            fix: fix that first, and read the logs of the called pods if the errors continue
 services  warning: shop/jobs: it shares its ServiceAccount
 
 `

@@ -23,8 +23,11 @@ type LocalPod struct {
 type LocalPods []LocalPod
 
 // listNames returns the names under which the pod's calls are counted.
-func (p LocalPod) listNames() []string {
-	return slices.Compact([]string{p.Namespace + "/" + p.ReportedName(), p.Namespace + "/" + p.Service.Name})
+func (p LocalPod) listNames() (names []string) {
+	for _, name := range p.ListCountedNames() {
+		names = append(names, p.Namespace+"/"+name)
+	}
+	return names
 }
 
 func formatIdentity(id model.Identity) string {
@@ -49,7 +52,7 @@ func (pods LocalPods) newCause(kind diagnosis.Kind, namespace, workload, title s
 	for _, p := range pods {
 		if p.Namespace == namespace && p.ReportedName() == workload {
 			pairs = append(pairs, portpair.PodSide.Select(number, p.Pairs)...)
-			names = append(names, p.Service.Name, p.Identity.Account)
+			names = slices.Concat(names, p.ListCountedNames(), []string{p.Identity.Account})
 		}
 	}
 	c := diagnosis.Cause{Kind: kind, Subject: fmt.Sprintf("%s/%s port %s", namespace, title, portpair.Format(pairs...))}

@@ -28,6 +28,7 @@ func TestAnswerFirst(t *testing.T) {
 	unmatched := f.Calls.Recent[0]
 	unmatched.Service, unmatched.Forwarded, unmatched.Failures = "shop/api", 60, map[outcome.Failure]uint64{outcome.NoMatchingRule: unmatched.Failed}
 	f.Calls.Recent = []traffic.Recent{f.Calls.Recent[0], unmatched}
+	f.Status.Routes = []status.RouteParent{{Service: "shop/api", Rules: []status.RouteRule{{Port: 80, Match: "GET"}}}}
 	f.Callers = newRefusal(parseRule(t, "80=ns/shop/sa/b"), f.Now)
 	f.Callers.Report.Services[0].Name = "db"
 	f.Chain = fmt.Errorf("the plugin is not chained: %w", model.Fix("restart the registrar"))
@@ -43,7 +44,7 @@ callers    warning: shop/db port 80 has an access rule that refuses ns/shop/sa/a
 calls      warning: shop/web port 80: the application returned an error (20 of 20 calls failed, from shop/a)
              fix: read the logs of the called pods, or run 'explain' for this call
 
-10 passed, 1 not tested (--verbose lists them)
+11 passed, 1 not tested (--verbose lists them)
 `
 	// The parts survive the way from a registrar to the kubectl plugin.
 	var results []Result

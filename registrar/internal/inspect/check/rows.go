@@ -20,7 +20,9 @@ type rowKey struct {
 // a finding of the check that has found the cause. Any other row becomes a finding of each node that has counted such calls.
 func addRows(results []Result, nodes int) []Result {
 	owners := indexOwners(results)
-	for rank, row := range diagnosis.Diagnose(mergeEvidence(results, nodes)) {
+	rows := diagnosis.Diagnose(mergeEvidence(results, nodes))
+	suggestAdmissions(rows, results)
+	for rank, row := range rows {
 		finding := describeRow(row)
 		finding.Rank = rank + 1
 		key := rowKey{kind: row.Kind}
@@ -111,6 +113,7 @@ func summarizeCalls(flows []diagnosis.Flow) string {
 		if f.Failed+f.Denied+f.Limited > 0 {
 			succeeded = "succeeded, except as noted"
 		}
+		hasConnections = hasConnections || f.Open > 0
 		switch {
 		case !f.HasSuccess() || f.Age > callWarningTimeout:
 		case f.Silent:
@@ -131,7 +134,7 @@ func summarizeCalls(flows []diagnosis.Flow) string {
 	case hasSilent:
 		return "recent connections opened, but received no data"
 	}
-	return "no recent calls"
+	return "no recent calls through the mesh"
 }
 
 // describeRow puts the cause before the numbers, because the headline may have room only for the start.
@@ -157,6 +160,9 @@ func describeRow(r diagnosis.Row) Finding {
 			symptoms = append(symptoms, s.FormatShare()+" to "+s.Port.String())
 		}
 		f.Detail = text.JoinParts("; ", "this is probably why "+text.JoinNames(symptoms)+" failed", f.Detail)
+	}
+	if r.Origin != (diagnosis.Port{}) {
+		f.Detail = text.JoinParts("; ", "this is probably because of the finding about "+text.Escape(r.Origin.String()), f.Detail)
 	}
 	if r.Severity != diagnosis.Ended {
 		f.Fix = cmp.Or(f.Fix, suggestFix(r))
@@ -193,6 +199,9 @@ func suggestFix(r diagnosis.Row) string {
 	case diagnosis.Limited:
 		return "unless that is intended, slow the caller down, or raise the limit (`explain` names it)"
 	case diagnosis.Application:
+		if r.Origin != (diagnosis.Port{}) {
+			return "fix that first, and read the logs of the called pods if the errors continue"
+		}
 		return "read the logs of the called pods, or " + explainFix
 	default:
 		return explainFix

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/kubectl"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/portpair"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
@@ -70,6 +71,7 @@ func TestSymptomsExpire(t *testing.T) {
 	cause := newFailingCalls(outcome.PodNotReached).Calls.Recent[0]
 	cause.Caller = "shop/web"
 	cause.Service = "shop/db"
+	f.Status.Services = append(f.Status.Services, status.Service{Service: cause.Service, Ports: f.Status.Services[0].Ports})
 	f.Calls.Recent = append(f.Calls.Recent, cause)
 	if out := printUnfolded(t, runCheck(t, f, callsID)); !strings.Contains(out, "this is probably why") {
 		t.Errorf("got:\n%s", out)

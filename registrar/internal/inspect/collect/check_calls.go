@@ -14,7 +14,6 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
-	"github.com/portolan-mesh/portolan/registrar/internal/portpair"
 )
 
 // callFactsTimeout keeps an Envoy that hangs from delaying the other checks past the kubectl plugin's timeout.
@@ -27,7 +26,7 @@ func (c *Check) collectCallFacts(ctx context.Context) check.CallFacts {
 	f.Recent, f.Err = c.src.Counters.recent.List(ctx)
 	for _, p := range c.src.Pods.Pods() {
 		mayRefuse := p.Access.Unknown || !c.src.Mesh.AccessProblem(p.Key).IsZero() || c.src.describeHostnameRefusal(p) != ""
-		f.Pods = append(f.Pods, check.LocalPod{Pod: p, Pairs: portpair.ConvertForwards(c.src.Kube.ListForwards(p.Addresses)), MayRefuse: mayRefuse})
+		f.Pods = append(f.Pods, check.LocalPod{Pod: p, Pairs: c.src.listDialedPairs(p.Namespace, p.Addresses), MayRefuse: mayRefuse})
 	}
 	return f
 }
@@ -44,9 +43,37 @@ func findFlowsWithPods(recent []traffic.Recent, lookup func(model.ServiceKey) (s
 		key := model.ServiceKey{Namespace: namespace, Name: name}
 		view, _ := lookup(key)
 		p, _ := findPort(view, number)
-		hasPods[r.Flow] = len(p.Endpoints) > 0 || slices.ContainsFunc(records, func(ep model.Endpoint) bool { return ep.Service == key && hasPort(ep, number) })
+		// A headless Service's view lists no endpoints.
+		hasPods[r.Flow] = len(p.Endpoints) > 0 || view.Reason == services.Headless || slices.ContainsFunc(records, func(ep model.Endpoint) bool { return ep.Service == key && hasPort(ep, number) })
 	}
 	return hasPods
+}
+
+// findReplacedFlows returns check.CallFacts.Replaced.
+func findReplacedFlows(recent []traffic.Recent, lookup func(model.ServiceKey) (services.View, bool), records []model.Endpoint) map[traffic.Flow]bool {
+	started, byService := map[string]time.Time{}, map[string][]string{}
+	for _, ep := range records {
+		started[podName(ep)] = ep.Since
+		if len(ep.Ports) > 0 {
+			byService[ep.Service.String()] = append(byService[ep.Service.String()], podName(ep))
+		}
+	}
+	replaced := map[traffic.Flow]bool{}
+	for _, r := range recent {
+		number, err := port.ParseNumber(r.Port)
+		if err != nil || r.Failed == 0 || r.Peer != "" || r.Plaintext {
+			continue
+		}
+		namespace, name, _ := strings.Cut(r.Service, "/")
+		view, _ := lookup(model.ServiceKey{Namespace: namespace, Name: name})
+		p, _ := findPort(view, number)
+		pods := slices.Clone(byService[r.Service])
+		for _, e := range p.Endpoints {
+			pods = append(pods, formatPodRef(e.Pod))
+		}
+		replaced[r.Flow] = len(pods) > 0 && !slices.ContainsFunc(pods, func(pod string) bool { return !started[pod].After(r.Time) })
+	}
+	return replaced
 }
 
 const (

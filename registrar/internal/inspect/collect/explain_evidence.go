@@ -6,12 +6,10 @@ import (
 	"maps"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"time"
 
 	nodemetrics "github.com/portolan-mesh/portolan/registrar/internal/envoy/metrics"
-	"github.com/portolan-mesh/portolan/registrar/internal/inspect/diagnosis"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/netpath"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
@@ -32,7 +30,7 @@ func (c *Explain) addEvidence(ctx context.Context, call kubeCall) {
 		f.Evidence.Problem = err.Error()
 		return
 	}
-	f.PodFlows = call.listPodFlows(recent)
+	f.PodFlows, f.RefusedPorts = call.listPodFlows(recent), call.listRefusedPorts(recent)
 	recent = slices.DeleteFunc(recent, func(r traffic.Recent) bool { return !want.Matches(r.Flow) || isFromOtherSide(r, want.Peer) })
 	if f.IsBackend {
 		omitRouteFailures(recent)
@@ -49,40 +47,6 @@ func (c *Explain) addEvidence(ctx context.Context, call kubeCall) {
 	case caller.Since.After(e.Time) && e.Failures[outcome.NotHTTP] > 0:
 		e.Change = "the caller started later"
 	}
-}
-
-// listPodFlows returns Facts.PodFlows for the called pods on this node.
-func (c kubeCall) listPodFlows(recent []traffic.Recent) (out []explain.PodFlow) {
-	called := c.f.ListCalledPods()
-	for _, a := range c.local {
-		pod := explain.Target{Pod: a.Pod.Namespace + "/" + a.Pod.Name, Node: c.f.Node}
-		if !slices.Contains(called, pod) {
-			continue
-		}
-		for _, r := range recent {
-			if !isCallerOf(a.Pod, r.Flow) || r.Failed+r.Denied+r.Limited == 0 && !r.Silent {
-				continue
-			}
-			if host := c.findHost(a.Pod, r.Service); host != "" {
-				flow := diagnosis.Flow{Recent: r, Age: time.Since(r.Time), Identity: a.Pod.Identity.SPIFFE()}
-				out = append(out, explain.PodFlow{Flow: flow, Query: explain.Query{Node: pod.Node, Pod: pod.Pod, Call: host + ":" + r.Port}})
-			}
-		}
-	}
-	return out
-}
-
-// findHost returns the name under which a pod calls a flow's service. It returns "" for calls to pod IPs and to other meshes.
-func (c kubeCall) findHost(from model.Pod, service string) string {
-	namespace, name, _ := strings.Cut(service, "/")
-	key := model.ServiceKey{Namespace: namespace, Name: name}
-	if _, known := c.src.Kube.Service(key); known && from.Services.State == model.ServicesOn {
-		return explain.FormatKubeName(service, "")
-	}
-	if !from.Unnamed && slices.ContainsFunc(c.records, func(ep model.Endpoint) bool { return ep.Service == key && len(ep.Ports) > 0 }) {
-		return c.formatMeshName(key)
-	}
-	return ""
 }
 
 // isFromOtherSide reports whether calls went elsewhere than the next call would, because the port has failed over or returned.

@@ -3,9 +3,11 @@ package console
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/diagnosis"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 )
 
@@ -72,6 +74,7 @@ func (v *view) newPortAttention(p *portView, s state, badge, cause string) atten
 // addObservations adds what check cannot see in failed calls, between the diagnosis and its notes.
 func (v *view) addObservations(usual baselines) {
 	v.addOutliers()
+	v.promoteFailingPods()
 	v.addHiddenFailures()
 	v.addSlowPorts(usual)
 	for _, p := range v.listPorts() {
@@ -81,15 +84,51 @@ func (v *view) addObservations(usual baselines) {
 			v.attention = append(v.attention, a)
 		}
 	}
-	for _, e := range v.sortedEdges {
-		if e.bypass != nil {
-			a := v.newAttention(e, e.Caller)
-			a.State, a.Badge, a.Cause, a.Figure = plaintext, plaintext.String(), "connected before both joined the mesh: "+e.bypass.SuggestFix(), fmt.Sprint(e.Bypassing, " open")
-			e.addWhy(a.Cause)
-			v.attention = append(v.attention, a)
+	v.addBypasses()
+	v.attention = append(v.selectAlarms(), slices.DeleteFunc(slices.Clone(v.attention), func(a attention) bool { return a.State != idle })...)
+}
+
+// promoteFailingPods puts the row of a failing pod before the row of its port's errors, because it says more.
+func (v *view) promoteFailingPods() {
+	for i, pod := range v.attention {
+		if pod.kind != "" || pod.State != failing {
+			continue
+		}
+		if first := slices.IndexFunc(v.attention[:i], func(a attention) bool { return a.port == pod.port && a.kind == diagnosis.Application }); first >= 0 {
+			copy(v.attention[first+1:i+1], v.attention[first:i])
+			v.attention[first] = pod
 		}
 	}
-	v.attention = append(v.selectAlarms(), slices.DeleteFunc(slices.Clone(v.attention), func(a attention) bool { return a.State != idle })...)
+}
+
+// addBypasses adds a row for each namespace whose pods have connections that are older than the label.
+func (v *view) addBypasses() {
+	const cause = "connected before both joined the mesh: "
+	byNamespace := map[string][]*edge{}
+	for _, e := range v.sortedEdges {
+		if e.bypass != nil {
+			byNamespace[e.bypass.Namespace] = append(byNamespace[e.bypass.Namespace], e)
+			e.addWhy(cause + e.bypass.SuggestFix())
+		}
+	}
+	for _, namespace := range slices.Sorted(maps.Keys(byNamespace)) {
+		edges := byNamespace[namespace]
+		a := v.newAttention(edges[0], edges[0].Caller)
+		var found []status.Bypass
+		var open uint64
+		for _, e := range edges {
+			found, open = append(found, *e.bypass), open+e.Bypassing
+			a.services = append(a.services, e.listServices()...)
+		}
+		summary := status.SummarizeBypasses(found)
+		if len(edges) > 1 {
+			a.Callers, a.Service, a.edges = list[*edge]{}, "", edges
+			a.Subject, a.Details = "Clients in "+namespace, []string{summary.Detail}
+			a.Action, a.URL = "", ""
+		}
+		a.State, a.Badge, a.Cause, a.Figure = plaintext, plaintext.String(), cause+summary.Fix, fmt.Sprint(open, " open")
+		v.attention = append(v.attention, a)
+	}
 }
 
 // addUnlessExplained adds a row. If the port's fault explains it, it only adds the effects to the fault's row, which is gone if

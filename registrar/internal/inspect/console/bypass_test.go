@@ -23,7 +23,7 @@ func TestBypasses(t *testing.T) {
 		}}
 	}
 	s := newTestServer(readings...)
-	const finding = "plaintext shop/web → shop/cart:80 connected before both joined the mesh: run kubectl -n shop rollout restart deploy/web"
+	const finding = "plaintext shop/web → shop/cart:80 connected before both joined the mesh: reset them with kubectl portolan reconnect -n shop deploy/web"
 	checkText(t, s, "/", "Calls - Failed -", "Plaintext 5 open", finding)
 	checkText(t, s, "/plaintext", finding, "shop/api 8080 0 0 5")
 	v := s.view.Load()

@@ -17,14 +17,19 @@ import (
 // addDiagnosis adds the rows that check would print for the same calls, in the same order. It omits the causes that have ended.
 func (v *view) addDiagnosis() {
 	for _, r := range diagnosis.Diagnose(v.collectEvidence()) {
-		a := v.describeCalls(r, r.Severity)
+		a := v.describeCalls(r)
 		for _, symptom := range r.Symptoms {
-			s := v.describeCalls(symptom, r.Severity)
+			s := v.describeCalls(symptom)
 			s.port.isSymptom = r.Severity != diagnosis.Note
 			a.services = append(a.services, s.services...)
 			a.Details = append(a.Details, fmt.Sprintf("Probably why %s of the calls to %s fail", s.Figure, s.Subject))
 		}
-		if r.Severity == diagnosis.Note {
+		if r.Origin != (diagnosis.Port{}) {
+			a.Details = append(a.Details, "Probably because of "+strings.TrimPrefix(r.Origin.Service, strayPrefix)+":"+r.Origin.Number)
+		}
+		if r.Severity == diagnosis.Note && r.IsListed {
+			a.State, a.Badge = warning, "errors"
+		} else if r.Severity == diagnosis.Note {
 			a.State, a.Badge = idle, "note"
 		}
 		if r.Severity != diagnosis.Ended {
@@ -33,8 +38,8 @@ func (v *view) addDiagnosis() {
 	}
 }
 
-// describeCalls returns a row with its callers and numbers, and marks its edges. A symptom has the severity of its cause.
-func (v *view) describeCalls(r diagnosis.Row, severity diagnosis.Severity) attention {
+// describeCalls returns a row with its callers and numbers, and marks its edges.
+func (v *view) describeCalls(r diagnosis.Row) attention {
 	service, isStray := strings.CutPrefix(r.Port.Service, strayPrefix)
 	target := &edge{Service: service, Port: r.Port.Number, Stray: isStray}
 	callers := traffic.SortByCount(r.Callers)
@@ -57,7 +62,7 @@ func (v *view) describeCalls(r diagnosis.Row, severity diagnosis.Severity) atten
 	}
 	for _, e := range a.edges {
 		e.addWhy(a.Cause)
-		e.hasAlarm = e.hasAlarm || severity > diagnosis.Note
+		e.hasAlarm = e.hasAlarm || r.IsListed
 	}
 	return a
 }

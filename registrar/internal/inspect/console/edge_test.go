@@ -67,8 +67,8 @@ func TestProblems(t *testing.T) {
 	second := shopReading(2)
 	second.Access = map[string]status.Access{"shop/cart-1": {Rule: parseRule(t, "8080=ns/shop/sa/web")}}
 	s := newTestServer(shopReading(1), second)
-	checkText(t, s, "/?all=1", "9 need attention", "Needs attention 9 failing shop/web → shop/db:5432",
-		"note shop/web → shop/api:8080 the client gave up before a response arrived 33% of 6.0/s Explain",
+	checkText(t, s, "/?all=1", "10 need attention", "Needs attention 10 failing shop/web → shop/db:5432",
+		"failing shop/web → shop/api:8080 the client gave up before a response arrived 33% of 6.0/s Explain",
 		"failing shop/web → shop/api:9090 the application returned an error (gRPC Unavailable) 100% of 2.0/s Explain",
 		"failing shop/web → shop/db:5432 no connection to the pod 100% of 2.0/s Explain",
 		"refused shop/web → shop/api:7777 no pod serves this name and port 0.1/s Explain",
@@ -86,7 +86,7 @@ func TestProblems(t *testing.T) {
 		}
 	}
 	_, body := getPage(t, s, "/")
-	if n := strings.Count(body, `<a class="edge failing weight-1" href="/explain?caller=shop%2Fweb&amp;`); n != 2 {
+	if n := strings.Count(body, `<a class="edge failing weight-1" href="/explain?caller=shop%2Fweb&amp;`); n != 3 {
 		t.Errorf("%d failing edges link to an explanation", n)
 	}
 	if n := strings.Count(body, "/s refused</text>"); n != 6 { // the refusal of port 5432 is shown only as a failure

@@ -21,6 +21,7 @@ func countAtRate(rate float64) uint64 { return uint64(math.Round(rate * countSec
 
 // collectEvidence returns the calls of the last minute, and the configuration that may explain them.
 func (v *view) collectEvidence() (out diagnosis.Evidence) {
+	out.IsUntimed = true
 	for _, e := range v.sortedEdges {
 		out.Add(v.collectCalls(e))
 	}
@@ -69,6 +70,13 @@ func (v *view) collectCalls(e *edge) (out diagnosis.Evidence) {
 		calls.Failed += calls.Failures[f]
 	}
 	calls.Calls = max(calls.Failed, countAtRate(e.Rate()-e.RefusedRate()))
+	calls.Steady = e.Calls.Steady
+	for _, share := range calls.Steady.ListMissing(calls.Failures) {
+		if calls.HasSuccess() {
+			calls.Failures[share.Failure] = min(uint64(share.Value*float64(calls.Calls)), calls.Calls-calls.Failed)
+			calls.Failed += calls.Failures[share.Failure]
+		}
+	}
 	out.Flows = []diagnosis.Flow{calls}
 	isDenied := e.Rejected > 0
 	for _, r := range e.Refusals {

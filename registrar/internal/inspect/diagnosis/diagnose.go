@@ -26,8 +26,12 @@ func Diagnose(e Evidence) []Row {
 	for _, c := range e.Causes {
 		t.addCause(c)
 	}
+	refusals := indexRefusals(e.Causes)
 	for i, f := range e.Flows {
 		port := Port{f.Service, f.Port}
+		if f.Port == "" && f.Silent { // the counters omit the port of a pod IP that has sent nothing
+			port = cmp.Or(refusals[[2]string{f.Identity, f.Service}], port)
+		}
 		t.flows[port] = append(t.flows[port], &e.Flows[i])
 	}
 	for _, port := range slices.SortedFunc(maps.Keys(t.flows), func(a, b Port) int { return cmp.Compare(a.String(), b.String()) }) {
@@ -38,9 +42,22 @@ func Diagnose(e Evidence) []Row {
 		rows = append(rows, t.judge(entry))
 	}
 	slices.SortStableFunc(rows, compareRows)
-	rows = attachSymptoms(rows, t.backends)
+	linkSymptoms(rows, t.backends, e.IsUntimed)
 	slices.SortStableFunc(rows, compareRows)
 	return rows
+}
+
+// indexRefusals returns a port that refuses a caller, by the caller and the port's service.
+func indexRefusals(causes []Cause) map[[2]string]Port {
+	ports := map[[2]string]Port{}
+	for _, c := range causes {
+		for _, caller := range c.Callers {
+			for _, port := range c.Ports { // the pod's own port follows those of its Services
+				ports[[2]string{caller, port.Service}] = port
+			}
+		}
+	}
+	return ports
 }
 
 // table groups the evidence into entries.
@@ -68,6 +85,9 @@ type entry struct {
 	served map[string]uint64
 	// unjudged counts each caller's affected calls whose severity depends on the numbers.
 	unjudged map[string]uint64
+	// steadyServed and steadyUnjudged are like served and unjudged, by the flows' steady shares. seen counts the failures behind them.
+	steadyServed, steadyUnjudged map[string]float64
+	seen                         uint64
 	// isMainCause is set for the largest cause at a port that loses most of its calls, or all of its newest calls.
 	isMainCause bool
 	// hasPeer is set if a peer got some of the affected calls. Its settings are unknown.
@@ -77,7 +97,9 @@ type entry struct {
 func (t *table) ensure(key entryKey) *entry {
 	if t.entries[key] == nil {
 		row := Row{Kind: key.kind, Port: key.port, Callers: map[string]uint64{}, Failures: map[outcome.Failure]uint64{}}
-		t.entries[key] = &entry{Row: row, served: map[string]uint64{}, unjudged: map[string]uint64{}}
+		t.entries[key] = &entry{
+			Row: row, served: map[string]uint64{}, unjudged: map[string]uint64{}, steadyServed: map[string]float64{}, steadyUnjudged: map[string]float64{},
+		}
 		t.order = append(t.order, t.entries[key])
 	}
 	return t.entries[key]
@@ -207,7 +229,10 @@ func (e *entry) addPart(f Flow, p part) {
 	}
 	v := f.Verdicts[p.kind]
 	if v.Severity == 0 {
+		weight, seen := f.weighPart(p)
 		e.unjudged[f.Caller] += p.count
+		e.steadyUnjudged[f.Caller] += weight
+		e.seen += seen
 	}
 	if e.Cause == nil && (v.Severity > e.Severity || e.Verdict == Verdict{}) {
 		e.Verdict = v
@@ -222,6 +247,7 @@ func (e *entry) addTotal(f Flow) {
 	}
 	e.Total += calls
 	e.served[f.Caller] += calls
+	e.steadyServed[f.Caller] += f.weigh()
 }
 
 // judge returns an entry's row with its severity.
@@ -240,6 +266,7 @@ func (t *table) judge(e *entry) Row {
 		}
 		row.Severity = byNumbers
 	}
+	row.IsListed = row.Severity >= Warning || row.Kind == Application && e.judgeErrors() == listed
 	return row
 }
 
@@ -250,23 +277,46 @@ func (t *table) hasEnded(e *entry) bool {
 		!slices.ContainsFunc(backends, func(b Backend) bool { return slices.Contains(b.MayStop, e.Kind) })
 }
 
-// judgeNumbers returns the severity of the calls that no node has judged. Refusals can be intended, and an application's
-// errors are not the mesh's, so both need attention only if they affect half of the calls.
+// judgeNumbers returns the severity of the calls that no node has judged. Refusals can be intended, so they need attention only
+// if they affect most calls.
 func (e *entry) judgeNumbers() Severity {
 	var unjudged uint64
 	for caller, n := range e.unjudged {
 		unjudged += n
-		switch {
-		case e.Kind == Application || e.Kind == Denied:
-		case e.IsRefusal() && 2*n > e.served[caller], !e.IsRefusal() && float64(n) > warningRatio*float64(e.served[caller]):
+		if e.failsCaller(caller) {
 			return Warning
 		}
 	}
 	switch {
 	case unjudged == 0:
 		return Ended
-	case e.isMainCause, e.Kind == Application && 2*unjudged >= e.Total, e.Kind == Denied && 2*unjudged > e.Total:
+	case e.Kind == Application && e.judgeErrors() == warned, e.Kind != Application && e.isMainCause, e.Kind == Denied && 2*unjudged > e.Total:
 		return Warning
 	}
 	return Note
+}
+
+// failsCaller reports whether the mesh stops or fails so many calls of one caller that the other callers do not matter.
+func (e *entry) failsCaller(caller string) bool {
+	switch {
+	case e.Kind == Application || e.Kind == Denied:
+		return false
+	case e.IsRefusal():
+		return 2*e.unjudged[caller] > e.served[caller]
+	case e.Kind == Fault || e.Kind == Waiting || outcome.Failure(e.Kind).IsFromRoute(): // they have no steady share
+		return float64(e.unjudged[caller]) > warningRatio*float64(e.served[caller])
+	}
+	return e.steadyUnjudged[caller] > warningRatio*e.steadyServed[caller]
+}
+
+// judgeErrors returns the level of an application's errors. If the port loses most of its latest calls, the callers without
+// errors do not count, because their calls may be older.
+func (e *entry) judgeErrors() level {
+	var failed, all float64
+	for _, caller := range slices.Sorted(maps.Keys(e.steadyServed)) {
+		if !e.isMainCause || e.unjudged[caller] > 0 {
+			failed, all = failed+e.steadyUnjudged[caller], all+e.steadyServed[caller]
+		}
+	}
+	return judgeShare(failed, all, e.seen)
 }

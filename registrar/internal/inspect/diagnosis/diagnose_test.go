@@ -84,7 +84,7 @@ func newCanaryIncident() (e Evidence) {
 // The cause comes first with its symptoms, in whatever order the nodes report.
 func TestCanaryIncident(t *testing.T) {
 	t.Parallel()
-	want := []string{"warning catalog access rule 20/300 > web-v2 20/20", "warning catalog fault 0/0", "note votes application 6/200"}
+	want := []string{"warning catalog access rule 20/300 > web-v2 20/20", "warning catalog fault 0/0", "warning web-v2 application 20/20", "note votes application 6/200"}
 	random := rand.New(rand.NewPCG(1, 2))
 	for range 20 {
 		e := newCanaryIncident()
@@ -110,8 +110,16 @@ func TestDiagnose(t *testing.T) {
 		evidence Evidence
 		want     []string
 	}{
-		"less than half": {Evidence{Flows: []Flow{fail("a", "web", 40, 40), fail("b", "web", 41, 0)}}, []string{"note web application 40/81"}},
-		"half":           {Evidence{Flows: []Flow{fail("a", "web", 40, 40), fail("b", "web", 40, 0)}}, []string{"warning web application 40/80"}},
+		"less than a fifth": {Evidence{Flows: []Flow{fail("a", "web", 19, 19), fail("b", "web", 81, 0)}}, []string{"note web application 19/100"}},
+		"a fifth":           {Evidence{Flows: []Flow{fail("a", "web", 20, 20), fail("b", "web", 80, 0)}}, []string{"warning web application 20/100"}},
+		"two errors":        {Evidence{Flows: []Flow{fail("a", "web", 5, 2)}}, []string{"note web application 2/5"}},
+		"a refused connection to a pod IP": {
+			Evidence{
+				Flows:    []Flow{fail("a", "web", 9, 9), editFlow(fail("web", "db", 9, 0), func(f *Flow) { f.Silent, f.Port = true, "" })},
+				Backends: listBackends("web"), Causes: []Cause{newRefusal("db", "sa/web")},
+			},
+			[]string{"warning db access rule 9/9 > web 9/9", "warning web application 9/9"},
+		},
 		"earlier successes hide no outage": {
 			Evidence{Flows: []Flow{fail("a", "web", 5, 5), age(fail("b", "web", 300, 0), time.Second)}}, []string{"warning web application 5/305"},
 		},
@@ -126,11 +134,11 @@ func TestDiagnose(t *testing.T) {
 			[]string{"warning web " + string(outcome.NoReadyPod) + " 9/309", "note web application 3/309"},
 		},
 		"two causes stop most calls together": {
-			Evidence{Flows: []Flow{fail("a", "web", 55, 40), newDenied("b", "web", 45)}}, []string{"warning web access rule 45/100", "note web application 40/100"},
+			Evidence{Flows: []Flow{fail("a", "web", 55, 10), newDenied("b", "web", 45)}}, []string{"warning web access rule 45/100", "note web application 10/100"},
 		},
 		"one of the two causes has ended": {
-			Evidence{Flows: []Flow{fail("a", "web", 70, 35), newDenied("b", "web", 30)}, Backends: listBackends("web")},
-			[]string{"note web application 35/100", "ended web access rule 30/100"},
+			Evidence{Flows: []Flow{fail("a", "web", 55, 10), newDenied("b", "web", 45)}, Backends: listBackends("web")},
+			[]string{"note web application 10/100", "ended web access rule 45/100"},
 		},
 		"a peer refuses the calls of a failover": {
 			Evidence{Flows: []Flow{editFlow(newDenied("a", "web", 9), func(f *Flow) { f.Peer = "east" })}, Backends: listBackends("web")},
@@ -143,14 +151,14 @@ func TestDiagnose(t *testing.T) {
 		},
 		"a chain": {
 			Evidence{Flows: []Flow{fail("a", "web", 99, 9), fail("web", "api", 99, 9), newFlow("api", "db", 9, 9, outcome.NoReadyPod)}, Backends: listBackends("web", "api")},
-			[]string{"warning db " + string(outcome.NoReadyPod) + " 9/9 > api 9/99 > web 9/99"},
+			[]string{"warning db " + string(outcome.NoReadyPod) + " 9/9 > api 9/99 > web 9/99", "note api application 9/99", "note web application 9/99"},
 		},
 		"a chain of a few errors": {
-			Evidence{Flows: []Flow{fail("a", "web", 99, 3), fail("web", "votes", 99, 3)}, Backends: listBackends("web")}, []string{"note votes application 3/99 > web 3/99"},
+			Evidence{Flows: []Flow{fail("a", "web", 99, 3), fail("web", "votes", 99, 3)}, Backends: listBackends("web")}, []string{"note votes application 3/99 > web 3/99", "note web application 3/99"},
 		},
 		"a cycle": {
 			Evidence{Flows: []Flow{fail("a", "b", 9, 9), fail("b", "a", 9, 9), fail("a", "a", 1, 1)}, Backends: listBackends("a", "b")},
-			[]string{"warning b application 9/9 > a 10/10"},
+			[]string{"warning b application 9/9 > a 10/10", "warning a application 10/10"},
 		},
 		"too few refusals to explain the errors": {
 			Evidence{Flows: []Flow{fail("a", "web", 99, 99), newDenied("web", "db", 1), fail("b", "db", 9, 0)}, Backends: listBackends("web")},
@@ -165,7 +173,7 @@ func TestDiagnose(t *testing.T) {
 				Flows:    []Flow{fail("a", "web", 99, 9), editFlow(fail("web", "db", 9, 0), func(f *Flow) { f.Silent = true })},
 				Backends: listBackends("web", "db"), Causes: []Cause{newRefusal("db", "sa/web")},
 			},
-			[]string{"warning db access rule 9/9 > web 9/99"},
+			[]string{"warning db access rule 9/9 > web 9/99", "note web application 9/99"},
 		},
 		"a silent server": {
 			Evidence{Flows: []Flow{editFlow(fail("web", "db", 9, 0), func(f *Flow) { f.Silent = true })}, Causes: []Cause{newRefusal("db", "sa/other")}},
@@ -197,10 +205,11 @@ func TestDiagnose(t *testing.T) {
 				Flows:    []Flow{fail("a", "web", 99, 9), newFlow("web", "db", 99, 9, outcome.NoResponse)},
 				Backends: listBackends("web", "db"), Causes: []Cause{newDelay("db")},
 			},
-			[]string{"warning db fault 9/99 > web 9/99"},
+			[]string{"warning db fault 9/99 > web 9/99", "note web application 9/99"},
 		},
 		"the rule is corrected": {
-			Evidence{Flows: []Flow{fail("a", "web", 9, 9), newDenied("web", "db", 9)}, Backends: listBackends("web", "db")}, []string{"ended db access rule 9/9 > web 9/9"},
+			Evidence{Flows: []Flow{fail("a", "web", 9, 9), newDenied("web", "db", 9)}, Backends: listBackends("web", "db")},
+			[]string{"ended db access rule 9/9 > web 9/9", "ended web application 9/9"},
 		},
 		"errors outlast the corrected rule": {
 			Evidence{Flows: []Flow{fail("a", "web", 9, 9), age(newDenied("web", "db", 9), time.Second)}, Backends: listBackends("web", "db")},

@@ -11,6 +11,8 @@ type Evidence struct {
 	Flows    []Flow    `json:"flows,omitempty"`
 	Backends []Backend `json:"backends,omitempty"`
 	Causes   []Cause   `json:"causes,omitempty"`
+	// IsUntimed is set if the flows have no Age, so that errors may be newer than the end of their probable cause.
+	IsUntimed bool `json:"-"`
 }
 
 // Add adds the evidence of another node.

@@ -23,8 +23,12 @@ type Row struct {
 	// Callers counts the affected calls by caller, and Failures counts the failed ones by kind.
 	Callers  map[string]uint64
 	Failures map[outcome.Failure]uint64
-	// Symptoms are the application errors that the row probably causes, the nearest first. Only timing links them.
+	// IsListed is set if the console shows the row as needing attention. That includes some of check's notes.
+	IsListed bool
+	// Symptoms are the application errors that the row probably causes, the nearest first. Only timing links them, so each
+	// also has its own row, whose Origin is the port of this row.
 	Symptoms []Row
+	Origin   Port
 
 	// age is the Age of the newest affected flow.
 	age time.Duration
@@ -71,6 +75,8 @@ func compareRows(a, b Row) int {
 
 func (r Row) rank() int {
 	switch {
+	case r.Kind == Application && len(r.Symptoms) == 0:
+		return 4
 	case r.Kind == Application:
 		return 3
 	case len(r.Symptoms) > 0:

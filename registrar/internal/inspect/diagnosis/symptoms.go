@@ -9,8 +9,8 @@ const (
 	maxCallsPerError = 20
 )
 
-// attachSymptoms moves each row of application errors under the row that probably causes them. The rows are sorted.
-func attachSymptoms(rows []Row, backends map[Port][]Backend) []Row {
+// linkSymptoms links each row of application errors with the row that probably causes them. The rows are sorted.
+func linkSymptoms(rows []Row, backends map[Port][]Backend, isUntimed bool) {
 	byCaller := map[string][]int{}
 	for i, r := range rows {
 		for caller := range r.Callers {
@@ -25,6 +25,9 @@ func attachSymptoms(rows []Row, backends map[Port][]Backend) []Row {
 		calls := countOwnCalls(rows, byCaller, backends[r.Port])
 		best := -1
 		for j, n := range calls {
+			if isUntimed && r.IsListed && rows[j].Severity == Ended { // the errors continue
+				continue
+			}
 			if rows[j].mayCause(r, n) && !isBelow(parents, j, i) && (best < 0 || n > calls[best] || n == calls[best] && j < best) {
 				best = j
 			}
@@ -34,17 +37,14 @@ func attachSymptoms(rows []Row, backends map[Port][]Backend) []Row {
 			children[best] = append(children[best], i)
 		}
 	}
-	var out []Row
-	for i, r := range rows {
+	for i := range rows {
 		if _, isSymptom := parents[i]; isSymptom {
 			continue
 		}
 		for queue := slices.Clone(children[i]); len(queue) > 0; queue = append(queue[1:], children[queue[0]]...) {
-			r.addSymptom(rows[queue[0]])
+			rows[i].addSymptom(&rows[queue[0]])
 		}
-		out = append(out, r)
 	}
-	return out
 }
 
 // mayCause reports whether n of the row's calls fit an application's errors in number and in time.
@@ -80,13 +80,13 @@ func isBelow(parents map[int]int, i, ancestor int) bool {
 
 // addSymptom adds a symptom to a row. A cause in the mesh that makes an application fail always needs attention. Symptoms
 // end with their cause.
-func (r *Row) addSymptom(symptom Row) {
-	r.Symptoms = append(r.Symptoms, symptom)
+func (r *Row) addSymptom(symptom *Row) {
+	symptom.Origin = r.Port
 	switch {
 	case r.Severity == Ended:
-	case r.Kind == Application:
-		r.Severity = max(r.Severity, symptom.Severity)
-	default:
-		r.Severity = max(r.Severity, Warning)
+		symptom.Verdict, symptom.IsListed = Verdict{Severity: Ended}, false
+	case r.Kind != Application:
+		r.Severity, r.IsListed = max(r.Severity, Warning), true
 	}
+	r.Symptoms = append(r.Symptoms, *symptom)
 }

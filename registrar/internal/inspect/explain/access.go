@@ -8,6 +8,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/api/annotation"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/setting"
 )
 
@@ -183,8 +184,8 @@ func (t callTarget) suggestAdmission(d endpoint, e access.Entry, call access.Cal
 			admission.Entries = append(admission.Entries, rule.Entry)
 		}
 	}
-	if command := (*d.rule).Source.FormatAdmission(admission); command != "" {
-		return advice + ": " + command
+	if command := t.formatAdmission(d, admission); command != "" {
+		return advice + command
 	}
 	place := "a rule"
 	if isDryRun {
@@ -195,6 +196,31 @@ func (t callTarget) suggestAdmission(d endpoint, e access.Entry, call access.Cal
 		advice += ", whose pods must declare that containerPort"
 	}
 	return advice
+}
+
+// formatAdmission returns the end of the advice with the command, or "". The command also admits the caller to the other ports
+// that have refused it under the same key, because a command for each port would undo the others.
+func (t callTarget) formatAdmission(d endpoint, a setting.Admission) string {
+	grants := []setting.Grant{{Admission: a, Source: (*d.rule).Source}}
+	for _, number := range t.refusedPorts {
+		other := setting.Grant{Source: (*d.rule).Source}
+		other.Call = access.Call{Port: number, Caller: a.Call.Caller, TrustDomain: a.Call.TrustDomain}
+		if number != a.Call.Port && !a.IsDryRun && d.transport != Plaintext && other.IsRefused() {
+			grants = append(grants, other)
+		}
+	}
+	edits := setting.MergeGrants(grants)
+	if len(edits) == 0 || edits[0].Grants[0] != 0 {
+		return ""
+	}
+	var others []string
+	for _, i := range edits[0].Grants[1:] {
+		others = append(others, fmt.Sprint("port ", grants[i].Call.Port))
+	}
+	if len(others) == 0 {
+		return ": " + edits[0].Command
+	}
+	return ", here and on " + text.JoinNames(others) + ": " + edits[0].Command
 }
 
 // describeEntry returns an entry with its origin.

@@ -15,6 +15,8 @@ import (
 // Answer says whether a call works.
 type Answer struct {
 	Works bool `json:"works"`
+	// RawTCP is set if Works means only that the connection opens, because the caller's node does not see its requests.
+	RawTCP bool `json:"rawTCP,omitempty"`
 	// Unknown is set instead of Works if no problem was found, but the facts do not prove that the call works, as when
 	// it bypasses the mesh.
 	Unknown bool `json:"unknown,omitempty"`

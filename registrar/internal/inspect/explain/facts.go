@@ -56,6 +56,8 @@ type Facts struct {
 	// PodFlows are the called pods' own calls. A Follower sets NextCall.
 	PodFlows []PodFlow `json:"podFlows,omitempty"`
 	NextCall *NextCall `json:"nextCall,omitempty"`
+	// RefusedPorts are the ports of a called pod that may have refused the caller recently.
+	RefusedPorts []uint16 `json:"refusedPorts,omitempty"`
 	// RouteFailures has the caller's failed requests by rule, and the failed requests that the node's endpoints have received from any caller.
 	RouteFailures []RouteFailure `json:"routeFailures,omitempty"`
 	// Routing is nil unless routes apply to the caller on the called port. The other fields describe the port's own pods.

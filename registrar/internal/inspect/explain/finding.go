@@ -31,6 +31,8 @@ type finding struct {
 	opening string
 	// isPartial is set if only some of the pods deny the call.
 	isPartial bool
+	// isRawTCP is set for the result of describeRawTCP.
+	isRawTCP bool
 	// isOverLimit is set if the cause is that calls have exceeded a rate limit.
 	isOverLimit bool
 	// needsOtherNode is set if only the registrar on another node can remove the doubt.

@@ -26,8 +26,11 @@ const maxSummaryWords, maxObservationWords = 20, 15
 func chooseLead(findings []finding) (lead finding) {
 	var success sentence
 	var hint, warning string
+	var raw finding
 	for _, f := range findings {
 		switch {
+		case f.isRawTCP:
+			raw = f
 		case f.mention == asReplacement:
 			lead.cause, lead.observation, lead.advice = f.cause, f.observation, f.advice
 			lead.isOverLimit, lead.needsNewCall = f.isOverLimit, f.needsNewCall
@@ -39,18 +42,27 @@ func chooseLead(findings []finding) (lead finding) {
 			lead = f
 		case f.result == passed && f.observation.full != "":
 			success = success.join("; ", f.observation)
-			hint = cmp.Or(hint, f.hint)
+			if !raw.isRawTCP || f.step != evidenceStep { // another call would confirm nothing
+				hint = cmp.Or(hint, f.hint)
+			}
 		case f.result == warned && f.step != lastFailuresStep && f.step != failingRoutesStep: // those calls are over
-			warning = cmp.Or(warning, "the call works, but review the warning in the step `"+f.step+"`")
+			warning = cmp.Or(warning, "review the warning in the step `"+f.step+"`")
 		}
+	}
+	opening := worksBut
+	if raw.isRawTCP {
+		opening, success = connectsBut, raw.observation.or(success)
+	}
+	if warning != "" {
+		warning = opening + warning
 	}
 	switch lead.observation = lead.observation.or(newSentence(lead.cause)); {
 	case lead.result == passed:
-		return finding{observation: success, hint: cmp.Or(hint, warning, "nothing needs to change in the mesh; if calls are slow, see `top --by pod` or the console")}
+		return finding{observation: success, hint: cmp.Or(hint, warning, raw.hint, "nothing needs to change in the mesh; if calls are slow, see `top --by pod` or the console")}
 	case lead.scope.full != "":
 		lead.core, lead.observation = lead.observation, lead.scope.join(": ", lead.observation)
 	case lead.result < doubtful:
-		lead.opening = worksBut
+		lead.opening = opening
 	}
 	return lead
 }

@@ -53,6 +53,8 @@ type callTarget struct {
 	callerOutside bool
 	// joinKeys are the annotations and labels that decide whether a pod joins the mesh for this kind of call.
 	joinKeys []string
+	// refusedPorts is Facts.RefusedPorts.
+	refusedPorts []uint16
 	// missingServices are the services that the call may mean and that are not in the mesh.
 	missingServices []string
 }
@@ -114,6 +116,7 @@ func newCallTarget(f Facts) callTarget {
 	}
 	t := convert(f)
 	t.request, t.scheme, t.now = f.Request, f.Call.Scheme, f.Time
+	t.refusedPorts = f.RefusedPorts
 	if f.Balancing != nil {
 		_, t.isSticky = f.Balancing.Algorithm.SessionKey()
 	}

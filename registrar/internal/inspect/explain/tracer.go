@@ -37,7 +37,7 @@ func (tr *tracer) conclude() Answer {
 	if a.Steps = tr.steps; a.fails() {
 		a.Partial = tr.hasOpenBackend || slices.ContainsFunc(tr.findings, func(f finding) bool { return f.isPartial })
 	} else {
-		a.Transport = tr.transport
+		a.Transport, a.RawTCP = tr.transport, slices.ContainsFunc(tr.findings, func(f finding) bool { return f.isRawTCP })
 	}
 	return a
 }
@@ -154,7 +154,7 @@ func (tr *tracer) traceConnection(f Facts, t callTarget) bool {
 
 // reviewCall adds the evidence about a call that the mesh carries to its endpoints.
 func (tr *tracer) reviewCall(f Facts, t callTarget) {
-	tr.add(f.checkRefusal(), checkRuntime(f.Caller.RuntimeClass), f.checkAmbiguity(), t.reviewPath(f.Path, f.Node))
+	tr.add(f.describeRawTCP(t, tr.transport), f.checkRefusal(), checkRuntime(f.Caller.RuntimeClass), f.checkAmbiguity(), t.reviewPath(f.Path, f.Node))
 	if tr.add(t.checkAccess()...) && tr.add(t.checkLimits(f.Evidence)...) && tr.add(t.describeSettings(), t.checkFaults()) {
 		tr.add(append(f.checkEvidence(t), f.NextCall.describe())...)
 	}

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -49,32 +50,42 @@ func (b Bypass) FormatTarget() string {
 	return fmt.Sprintf("%s:%d", b.Service, b.Address.Port())
 }
 
-// SuggestFix returns the two ways to move the connections into the mesh.
-func (b Bypass) SuggestFix() string {
-	restart := "recreate the pod"
-	if b.Workload != "" {
-		restart = fmt.Sprintf("run `kubectl -n %s rollout restart %s`", b.Namespace, b.Workload)
-	}
-	return fmt.Sprintf("%s, or reset the connections with `kubectl portolan reconnect -n %s %s`", restart, b.Namespace, b.FormatClient())
-}
+// SuggestFix returns the way to move the client's connections into the mesh.
+func (b Bypass) SuggestFix() string { return SummarizeBypasses([]Bypass{b}).Fix }
 
-// Describe returns the finding with its fix. The text is the same for all pods of a workload.
-func (b Bypass) Describe() model.Problem {
+// SummarizeBypasses returns one finding for all connections, of which there must be some. It advises no restart, which can cost a
+// stateful application much more than a reset.
+func SummarizeBypasses(found []Bypass) model.Problem {
+	var namespaces, clients, targets []string
+	for _, b := range found {
+		namespaces, clients, targets = append(namespaces, b.Namespace), append(clients, b.FormatClient()+" in "+b.Namespace), append(targets, b.FormatTarget())
+	}
+	sortDistinct := func(names []string) []string { return slices.Compact(slices.Sorted(slices.Values(names))) }
+	namespaces, clients, targets = sortDistinct(namespaces), sortDistinct(clients), sortDistinct(targets)
+	const since, reset = " from before both joined the mesh", "reset them with `kubectl portolan reconnect %s`"
+	scope := "-n " + namespaces[0]
+	if len(clients) == 1 {
+		return model.Problem{
+			Cause: clients[0] + " still has plaintext connections to " + text.JoinNames(targets) + since, Fix: fmt.Sprintf(reset, scope+" "+found[0].FormatClient()),
+		}
+	}
+	if len(namespaces) > 1 {
+		scope = "-A"
+	}
 	return model.Problem{
-		Cause: fmt.Sprintf("%s in %s still has plaintext connections to %s from before both joined the mesh", b.FormatClient(), b.Namespace, b.FormatTarget()),
-		Fix:   b.SuggestFix(),
+		Cause:  fmt.Sprintf("%d workloads in %s still have plaintext connections from before the label", len(clients), text.JoinNames(namespaces)),
+		Detail: "the clients are " + text.JoinNames(clients),
+		Fix:    fmt.Sprintf(reset, scope) + ", or add --dry-run to list them",
 	}
 }
 
-// ListWarnings returns the problems, followed by the distinct findings.
-func (r BypassReport) ListWarnings() []model.Problem {
-	var problems, found []model.Problem
-	for _, text := range r.Problems {
-		problems = append(problems, model.Problem{Cause: text})
+// ListWarnings returns the problems, followed by one finding for all connections.
+func (r BypassReport) ListWarnings() (warnings []model.Problem) {
+	for _, problem := range r.Problems {
+		warnings = append(warnings, model.Problem{Cause: problem})
 	}
-	for _, b := range r.Found {
-		found = append(found, b.Describe())
+	if len(r.Found) > 0 {
+		warnings = append(warnings, SummarizeBypasses(r.Found))
 	}
-	slices.SortFunc(found, func(a, b model.Problem) int { return cmp.Compare(a.String(), b.String()) })
-	return slices.Concat(problems, slices.Compact(found))
+	return warnings
 }

@@ -40,6 +40,13 @@ type RouteRule struct {
 	// Actions describe what the rule does besides forwarding, or instead of it.
 	Actions  []string       `json:"actions,omitempty"`
 	Backends []RouteBackend `json:"backends,omitempty"`
+	// Redirects is set if the rule needs no backend.
+	Redirects bool `json:"redirects,omitempty"`
+}
+
+// MayFail reports whether the rule lacks a usable backend for some of its requests.
+func (r RouteRule) MayFail() bool {
+	return !r.Redirects && (len(r.Backends) == 0 || slices.ContainsFunc(r.Backends, func(b RouteBackend) bool { return b.Problem != "" }))
 }
 
 // RouteBackend gets a share of a rule's requests.
@@ -63,6 +70,7 @@ func DescribeRule(r model.RoutedRule) RouteRule {
 	if r.Rule.Problem != "" {
 		return out
 	}
+	out.Redirects = r.Rule.Redirect != nil
 	total := 0.0
 	for _, b := range r.Rule.Backends {
 		total += float64(b.Weight)

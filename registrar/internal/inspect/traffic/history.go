@@ -36,6 +36,7 @@ type nodeHistory struct {
 	refusals map[Refusal]uint64
 	// lastPlaintext holds Stats.LastPlaintext for the flows in calls.
 	lastPlaintext map[Flow]time.Time
+	meters        steadyMeters
 	// intervals are oldest first. Those in the rate window are contiguous.
 	intervals []interval
 	// silent is set if the last attempt to read the counters failed.
@@ -60,7 +61,7 @@ func (h *History) Add(node string, at time.Time, c Counters) {
 		h.nodes = map[string]*nodeHistory{}
 	}
 	if h.nodes[node] == nil {
-		h.nodes[node] = &nodeHistory{}
+		h.nodes[node] = &nodeHistory{meters: steadyMeters{}}
 	}
 	n := h.nodes[node]
 	if n.silent = at.IsZero() || c.Calls == nil; n.silent || at.Equal(n.at) {
@@ -76,6 +77,7 @@ func (h *History) Add(node string, at time.Time, c Counters) {
 			n.intervals[i].dropDetails()
 		}
 		n.calls, n.step = nil, 0
+		clear(n.meters)
 	default:
 		n.addInterval(at, calls, refusals)
 		n.step = at.Sub(n.at)
@@ -165,8 +167,10 @@ func (n *nodeHistory) addInterval(end time.Time, calls map[Flow]Call, refusals m
 			sum := in.calls[key]
 			sum.add(d)
 			in.calls[key] = sum
+			n.meters.add(flow, end, d.calls, d.failures)
 		}
 	}
+	n.meters.finishSample(end)
 	for key, count := range refusals {
 		if gained := subtractCounter(count, n.refusals[key]); gained > 0 {
 			in.refusals[key] += gained
@@ -273,6 +277,7 @@ func (n *nodeHistory) measureCall(call Call, grid []weight) Stats {
 			sum.add(in.calls[key])
 		}
 		s.setRates(sum, seconds)
+		s.Steady = n.meters[call.Flow].read()
 	}
 	return s
 }

@@ -50,6 +50,21 @@ type Recent struct {
 	Undated bool `json:"undated,omitempty"`
 	// Partial is Call.Partial.
 	Partial bool `json:"partial,omitempty"`
+	// Steady also covers earlier calls, and Open counts the raw TCP connections that are open now. Only List sets them.
+	Steady Steady `json:"steady,omitzero"`
+	Open   int    `json:"open,omitempty"`
+}
+
+// RecallFailures returns the calls with the earlier ones, if the latest calls have missed a steady failure only by chance.
+func (r Recent) RecallFailures() Recent {
+	if !r.HasSuccess() {
+		return r
+	}
+	for _, share := range r.Steady.ListMissing(r.Failures) {
+		r.Failures = addCount(maps.Clone(r.Failures), share.Failure, share.Failed)
+		r.Calls, r.Failed = max(r.Calls+share.Failed, share.Calls), r.Failed+share.Failed
+	}
+	return r
 }
 
 // HasSuccess reports whether any of the calls has neither failed nor waited in vain.
@@ -76,11 +91,12 @@ type Recorder struct {
 	recent   map[Flow]Recent
 	// samples holds the parts of each entry of recent, the newest first.
 	samples map[Flow][]Recent
+	meters  steadyMeters
 }
 
 // NewRecorder returns a recorder that gets the node's counters from read.
 func NewRecorder(read func(context.Context) (Counters, error)) *Recorder {
-	return &Recorder{read: read, sampling: semaphore.NewWeighted(1), recent: map[Flow]Recent{}, samples: map[Flow][]Recent{}}
+	return &Recorder{read: read, sampling: semaphore.NewWeighted(1), recent: map[Flow]Recent{}, samples: map[Flow][]Recent{}, meters: steadyMeters{}}
 }
 
 // Run samples the counters periodically until ctx is canceled.
@@ -109,7 +125,11 @@ func (r *Recorder) List(ctx context.Context) ([]Recent, error) {
 		return nil, err
 	}
 	r.addSample(time.Now(), c)
-	return slices.SortedFunc(maps.Values(r.recent), func(a, b Recent) int { return a.Compare(b.Flow) }), nil
+	list := slices.SortedFunc(maps.Values(r.recent), func(a, b Recent) int { return a.Compare(b.Flow) })
+	for i, recent := range list {
+		list[i].Steady, list[i].Open = r.meters[recent.Flow].read(), r.calls[recent.Flow].Open
+	}
+	return list, nil
 }
 
 func (r *Recorder) addSample(now time.Time, c Counters) {
@@ -148,6 +168,9 @@ func (r *Recorder) addSample(now time.Time, c Counters) {
 				Undated: r.calls == nil, Partial: call.Partial, BadCertificate: badCertificates[anyProtocol] > 0,
 			}
 			r.recent[flow], r.samples[flow] = poolSamples(slices.Concat([]Recent{sample}, r.samples[flow]))
+			if !sample.Undated {
+				r.meters.add(flow, now, sample.CountAll(), sample.Failures)
+			}
 		case last.Silent && !silent: // Envoy counts a connection's bytes a moment after the connection
 			last.Silent = false
 			r.recent[flow] = last
@@ -160,6 +183,7 @@ func (r *Recorder) addSample(now time.Time, c Counters) {
 		}
 	}
 	r.calls, r.refusals = calls, refusals
+	r.meters.finishSample(now)
 	r.dropMovedFlows(now)
 	maps.DeleteFunc(r.samples, func(flow Flow, _ []Recent) bool { return now.Sub(r.recent[flow].Time) > maxPoolWindow })
 }

@@ -79,7 +79,7 @@ func TestRecorder(t *testing.T) {
 			}
 		}
 		for i := range got {
-			got[i].Flow, got[i].Time = Flow{}, time.Time{}
+			got[i].Flow, got[i].Time, got[i].Steady, got[i].Open = Flow{}, time.Time{}, Steady{}, 0
 		}
 		if diff := cmp.Diff(tt.want, got); diff != "" {
 			t.Errorf("%s: -want +got:\n%s", name, diff)

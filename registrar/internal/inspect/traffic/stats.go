@@ -30,6 +30,8 @@ type Stats struct {
 	LastPlaintext time.Time
 	// Peers are the other meshes that have some of the recent calls or open connections, sorted.
 	Peers []string
+	// Steady also covers earlier calls.
+	Steady Steady
 
 	// hasRawTCP and hasHTTP say which kinds of flows have calls or open connections.
 	hasRawTCP, hasHTTP bool
@@ -84,6 +86,7 @@ func (s *Stats) Add(o Stats) {
 	s.Recent += o.Recent
 	s.Open += o.Open
 	s.timed += o.timed
+	s.Steady.add(o.Steady)
 	s.HadPlaintext = s.HadPlaintext || o.HadPlaintext
 	if o.LastPlaintext.After(s.LastPlaintext) {
 		s.LastPlaintext = o.LastPlaintext
