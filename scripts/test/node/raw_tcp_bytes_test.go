@@ -44,7 +44,7 @@ func TestBytesOfOpenConnections(t *testing.T) {
 	nodetest.AwaitCaptured(t, client, server)
 	targets := map[string]string{
 		"shop/web:81":        web.Address(81),
-		"shop/default:5432":  podAddress(server, 5432),
+		"shop/shop:5432":     podAddress(server, 5432),
 		"shop/payments:5432": net.JoinHostPort(found.Addresses[0], "5432"),
 	}
 	var connections []net.Conn

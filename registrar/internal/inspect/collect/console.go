@@ -129,8 +129,10 @@ func addRoutes(out []reading.Service, parents []status.RouteParent) []reading.Se
 
 func describeWorkload(p model.Pod) reading.Workload {
 	w := reading.Workload{Pod: p.Namespace + "/" + p.Name, Address: p.Addresses[0].String(), Unnamed: p.Unnamed}
-	w.ReportedName = p.Namespace + "/" + p.ReportedName()
-	for _, name := range slices.Compact([]string{p.Service.Name, p.ReportedName(), p.Identity.Account}) {
+	w.ReportedName, w.Ports = p.Namespace+"/"+p.ReportedName(), p.Services.ContainerPorts
+	names := p.ListCountedNames()
+	slices.Reverse(names)
+	for _, name := range slices.Compact(append(names, p.Identity.Account)) {
 		w.Names = append(w.Names, p.Namespace+"/"+name)
 	}
 	return w

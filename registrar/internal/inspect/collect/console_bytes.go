@@ -141,6 +141,9 @@ func (s *socketCensus) listTargets(to netip.AddrPort) (out []target) {
 	case ok && view.Service != nil:
 		return []target{{service: view.Service.Key.String()}}
 	case ok:
+		if p, ok := view.FindPort(to.Port()); ok && p.IsHTTP() { // other protocols on such a port count under its Service too
+			out = append(out, target{service: p.Service.String()})
+		}
 		return append(out, target{service: explain.FormatAccount(view.Identity), isAccount: true})
 	}
 	if service, _, ok := s.src.Mesh.FindRefusingPort(to); ok {

@@ -11,7 +11,8 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/setting"
 )
 
-// appendKubeServices adds the carried Kubernetes Services to the console's mesh services. A mesh service with the same
+// appendKubeServices adds the carried Kubernetes Services, and the headless Services of mesh pods,
+// to the console's mesh services. A mesh service with the same
 // name gets the Service's other ports and pods.
 func appendKubeServices(out []reading.Service, views []services.View, backends backendSet) []reading.Service {
 	index := map[string]int{}
@@ -19,25 +20,84 @@ func appendKubeServices(out []reading.Service, views []services.View, backends b
 		index[s.Key] = i
 	}
 	for _, v := range views {
-		if !v.Carried() && !hasRoutedPort(v) {
+		hasMembers := slices.ContainsFunc(v.Ports, func(p services.PortView) bool { return len(p.Members) > 0 })
+		if !hasMembers && (v.Reason == services.Headless || !v.Carried() && !hasRoutedPort(v)) {
 			continue
 		}
 		i, ok := index[v.Key.String()]
 		if !ok {
 			i, out = len(out), append(out, reading.Service{Key: v.Key.String()})
 		}
-		mergeKubeService(&out[i], v, backends)
+		if hasMembers {
+			mergeHeadlessService(&out[i], v)
+		} else {
+			mergeKubeService(&out[i], v, backends)
+		}
 	}
 	return out
+}
+
+// mergeHeadlessService adds a headless Service under its target ports, which its clients dial.
+func mergeHeadlessService(s *reading.Service, v services.View) {
+	s.Names = append(slices.Clip(s.Names), explain.FormatKubeName(s.Key, ""))
+	pods, ports, hostnamePorts := indexPods(s), map[uint16]int{}, len(s.Ports)
+	for i, p := range s.Ports {
+		ports[p.Number] = i
+	}
+	for _, p := range v.Ports {
+		for _, m := range p.Members {
+			if _, ok := ports[m.Number]; !ok {
+				ports[m.Number], s.Ports = len(s.Ports), append(s.Ports, reading.Port{Number: m.Number, Protocol: p.Protocol.String(), Headless: true})
+			}
+			if ports[m.Number] < hostnamePorts { // the mesh hostname has the same port
+				continue
+			}
+			pod := pods.ensure(reading.Pod{Name: formatPodRef(m.Pod), Node: m.Node, Address: m.Address.String()})
+			if slices.ContainsFunc(pod.Ports, func(o reading.PodPort) bool { return o.Number == m.Number }) { // its other IP family
+				continue
+			}
+			addPodPort(pod, &s.Ports[ports[m.Number]], m.Number, m.Ready)
+		}
+	}
+}
+
+// podIndex finds the pods of a service by name.
+type podIndex struct {
+	service *reading.Service
+	byName  map[string]int
+}
+
+func indexPods(s *reading.Service) podIndex {
+	x := podIndex{s, map[string]int{}}
+	for i, pod := range s.Pods {
+		x.byName[pod.Name] = i
+	}
+	return x
+}
+
+// ensure returns the service's pod with that name, which is valid until the next call. It adds the pod if there is none.
+func (x podIndex) ensure(pod reading.Pod) *reading.Pod {
+	if _, ok := x.byName[pod.Name]; !ok {
+		x.byName[pod.Name], x.service.Pods = len(x.service.Pods), append(x.service.Pods, pod)
+	}
+	return &x.service.Pods[x.byName[pod.Name]]
+}
+
+// addPodPort adds a service's port to a pod, and counts the pod.
+func addPodPort(pod *reading.Pod, p *reading.Port, target uint16, isReady bool) {
+	p.Pods++
+	health := model.Unhealthy
+	if isReady {
+		p.Ready++
+		health = model.Healthy
+	}
+	pod.Ports = append(pod.Ports, reading.PodPort{Number: p.Number, Health: health.String(), Target: target})
 }
 
 func mergeKubeService(s *reading.Service, v services.View, backends backendSet) {
 	s.Names = append(slices.Clip(s.Names), explain.FormatKubeName(s.Key, ""))
 	s.Addresses = append(s.Addresses, status.FormatAddresses(v.ClusterIPs)...)
-	pods := map[string]int{}
-	for i, pod := range s.Pods {
-		pods[pod.Name] = i
-	}
+	pods := indexPods(s)
 	for _, p := range v.Ports {
 		if !v.Carried() && !p.Routed {
 			continue
@@ -55,21 +115,10 @@ func mergeKubeService(s *reading.Service, v services.View, backends backendSet) 
 			continue
 		}
 		for _, e := range listPrimaryEndpoints(v, p) {
-			counts.Pods++
-			health := model.Unhealthy
-			// Selected is ignored, because the console describes all nodes.
-			if e.Ready && (e.State == services.MutualTLS || e.State == services.Plaintext) {
-				counts.Ready++
-				health = model.Healthy
-			}
-			name := formatEndpointName(e)
-			if _, ok := pods[name]; !ok {
-				pods[name] = len(s.Pods)
-				s.Pods = append(s.Pods, reading.Pod{Name: name, Node: e.Node, Address: e.Target.Addr().String()})
-			}
-			pod := &s.Pods[pods[name]]
+			pod := pods.ensure(reading.Pod{Name: formatEndpointName(e), Node: e.Node, Address: e.Target.Addr().String()})
 			pod.Plaintext = e.State == services.Plaintext
-			pod.Ports = append(pod.Ports, reading.PodPort{Number: p.Number, Health: health.String(), Target: e.Target.Port()})
+			// Selected is ignored, because the console describes all nodes.
+			addPodPort(pod, &counts, e.Target.Port(), e.Ready && (e.State == services.MutualTLS || e.State == services.Plaintext))
 		}
 		s.Ports = append(s.Ports, counts)
 	}

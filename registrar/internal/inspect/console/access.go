@@ -4,11 +4,13 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/portolan-mesh/portolan/api/access"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
+	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
 )
 
 // maxShownEntries limits the entries of a rule on the overview, and maxShownCallers limits the callers of each entry.
@@ -70,6 +72,38 @@ func (v *view) addAccess(readings []reading.Reading) {
 				s.addPodSettings(port.Number, byNode[pod.Node], pod.Name, own)
 			}
 		}
+	}
+}
+
+// addAddressPorts adds the rules and settings of the ports that are called at pod IPs, and that no service has.
+func (v *view) addAddressPorts() {
+	for _, r := range v.nodes {
+		for _, w := range r.Workloads {
+			for _, number := range w.Ports { // calls to a port that several workloads have stay under their ServiceAccount
+				if len(w.Names) > 0 {
+					key := traffic.Flow{Service: w.Names[len(w.Names)-1], Port: formatPort(number)}
+					v.services[v.findPage(v.names.RenameServer(key))].addAddressPort(r, w.Pod, number)
+				}
+			}
+			if s := v.services[v.findPage(w.ReportedName)]; s != nil {
+				for _, p := range s.Ports {
+					number, _ := strconv.ParseUint(p.Port, 10, 16)
+					s.addAddressPort(r, w.Pod, uint16(number))
+				}
+			}
+		}
+	}
+}
+
+// addAddressPort adds a pod to the port with this number, if it is raw TCP and known only from its calls. s may be nil.
+func (s *serviceView) addAddressPort(r reading.Reading, pod string, number uint16) {
+	if s == nil {
+		return
+	}
+	if p := s.byPort[formatPort(number)]; p != nil && p.Unlisted && p.IsRawTCP() {
+		p.ByAddress = true
+		s.addCallers(number, describeCallers(r, reading.Pod{Name: pod}, number))
+		s.addPodSettings(number, r, pod, number)
 	}
 }
 

@@ -98,7 +98,7 @@ func (v *view) ensureEdge(key edgeKey) *edge {
 }
 
 func (v *view) addFlow(flow traffic.Stats) {
-	s := v.resolveService(flow.Service)
+	s := v.resolveService(v.names.RenameServer(flow.Flow))
 	p := s.byPort[flow.Port]
 	if p == nil {
 		p = s.addPort(flow.Port, flow.Protocol)
@@ -123,13 +123,14 @@ func (v *view) addRefusal(r traffic.RefusalStats) {
 	key := edgeKey{Caller: v.nameCaller(r.Caller), Service: host, Port: cmp.Or(r.Port, port), Stray: true}
 	s := v.byName[strings.TrimSuffix(host, ".")]
 	if r.Service != "" {
-		s = v.resolveService(r.Service)
+		s = v.resolveService(v.names.RenameServer(r.FindFlow()))
 	} else if account := v.accounts[host]; s == nil && account != "" {
-		s = v.resolveService(account)
+		s = v.resolveService(v.names.RenameServer(traffic.Flow{Service: account, Port: port}))
 	}
 	if s != nil {
 		key.Service, key.Port, key.Stray = s.Key, s.translatePort(key.Port), false
 	}
+	key.Caller = v.findCaller(key)
 	e := v.ensureEdge(key)
 	if !r.Failed || !e.hasFlow {
 		e.Refusals = append(e.Refusals, r)
@@ -188,7 +189,8 @@ func (e *edge) addUncounted(p *portView, connections uint64) {
 
 // addBypass adds connections that are older than the label.
 func (v *view) addBypass(b status.Bypass) {
-	s, number := v.resolveService(b.Service), formatPort(b.Address.Port())
+	number := formatPort(b.Address.Port())
+	s := v.resolveService(v.names.RenameServer(traffic.Flow{Service: b.Service, Port: number}))
 	if s.byPort[number] == nil {
 		s.addPort(number, "tcp").Unlisted = true
 	}

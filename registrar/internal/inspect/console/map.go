@@ -323,6 +323,9 @@ func (s *serviceView) describeRow(port string) rowView {
 	row, p := rowView{Port: port}, s.byPort[port]
 	if p != nil {
 		row.Protocol = p.Protocol
+		if i := slices.IndexFunc(p.MayCall, callersView.IsRestricted); i >= 0 {
+			row.Callers = p.MayCall[i].Callers
+		}
 	}
 	if numbers := s.formatNumbers(port); numbers != port {
 		row.Numbers = svgText{numbers, fitText(numbers+" "+row.Protocol, numbersWidth, 12).Length}
@@ -332,9 +335,8 @@ func (s *serviceView) describeRow(port string) rowView {
 		row.Detail = "routed"
 	case p != nil && !p.Unlisted:
 		row.Detail, row.Class = fmt.Sprintf("%d/%d ready", p.Ready, p.Pods), p.Readiness()
-		if i := slices.IndexFunc(p.MayCall, callersView.IsRestricted); i >= 0 {
-			row.Callers = p.MayCall[i].Callers
-		}
+	case p != nil && p.ByAddress:
+		row.Detail = "pod IP"
 	case len(s.Service.Ports) > 0 && port != "":
 		row.Detail = "undeclared"
 	}

@@ -2,6 +2,7 @@ package console
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
@@ -9,9 +10,18 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
 
-// joinWorkloads gives a workload the card and the page of the first service that has only its pods. The metrics count the
+// joinWorkloads gives a workload the card and the page of a service that has only its pods. The metrics count the
 // calls to that service under another name than the workload's own calls, which would break a chain of calls in two.
-func (v *view) joinWorkloads(services []reading.Service) {
+// It prefers a service that is called, and then one with a ClusterIP.
+func (v *view) joinWorkloads(services []reading.Service, flows []traffic.Stats) {
+	isCalled := map[string]bool{}
+	for _, f := range flows {
+		isCalled[v.names.RenameServer(f.Flow)] = true
+	}
+	rank := func(s reading.Service) int {
+		return slices.Index([]bool{isCalled[s.Key] && !s.IsHeadless(), isCalled[s.Key], !s.IsHeadless(), true}, true)
+	}
+	services = slices.SortedStableFunc(slices.Values(services), func(a, b reading.Service) int { return rank(a) - rank(b) })
 	for _, s := range services {
 		if name := v.names.FindOtherName(s.Key); name != "" && v.services[name] == nil && v.fronts[name] == "" {
 			v.fronts[name] = s.Key
@@ -29,6 +39,22 @@ func (v *view) findPage(name string) string {
 // nameCaller returns the edgeKey.Caller for a caller in the metrics.
 func (v *view) nameCaller(caller string) string {
 	return cmp.Or(v.names.Rename(caller), unidentifiedCaller)
+}
+
+// findCaller returns the caller of a refusal. A server's node knows only its ServiceAccount, which stands for the only workload
+// that has it and calls that port.
+func (v *view) findCaller(key edgeKey) string {
+	account := key.Caller
+	var found []string
+	for _, key.Caller = range v.names.ListUsers(account) {
+		if e := v.edges[key]; e != nil && e.hasFlow {
+			found = append(found, key.Caller)
+		}
+	}
+	if key.Caller = account; len(found) != 1 || v.edges[key] != nil && v.edges[key].hasFlow {
+		return account
+	}
+	return found[0]
 }
 
 // listIdentities returns the identities of a service's pods.

@@ -82,6 +82,8 @@ type portView struct {
 	Callers     int
 	// Unlisted is set if the port is known only from its calls, as with calls to a pod's address.
 	Unlisted bool
+	// ByAddress is set if the port is Unlisted, and is called at the IPs of the service's pods. Headless is as in reading.Port.
+	ByAddress, Headless bool
 	// Routed and Imported are as in reading.Port, and FailedOverTo is its Peer.
 	Routed, Imported bool
 	FailedOverTo     string
@@ -106,7 +108,7 @@ func (p *portView) Readiness() string {
 	switch {
 	case p.Unlisted || p.Imported || p.Routed && p.Ready == 0 || p.Ready > 0 && p.Ready == p.Pods:
 		return ""
-	case p.Ready == 0 && p.FailedOverTo == "":
+	case p.Ready == 0 && p.FailedOverTo == "" && !p.Headless:
 		return "failing"
 	}
 	return "warning"
@@ -140,11 +142,11 @@ func buildView(m *reading.Mesh) *view {
 	}
 	v.pods = m.MeasurePods()
 	v.addServices(m.Services)
-	v.joinWorkloads(m.Services)
+	flows, refusals := m.ListCalls()
+	v.joinWorkloads(m.Services, flows)
 	v.addAccess(v.nodes)
 	v.addUnmarkedPorts()
 	unreachable := m.IndexUnreachable()
-	flows, refusals := m.ListCalls()
 	for _, flow := range flows {
 		flow.Uncounted = unreachable.Affects(flow.Flow)
 		v.addFlow(flow)
@@ -158,6 +160,7 @@ func buildView(m *reading.Mesh) *view {
 		}
 	}
 	v.addOutsideCalls()
+	v.addAddressPorts()
 	v.sortAll()
 	v.addRoutes(m)
 	v.addSplits()
@@ -189,6 +192,7 @@ func (v *view) addServices(services []reading.Service) {
 			port := out.addPort(formatPort(p.Number), p.Protocol)
 			port.Default, port.Pods, port.Ready, port.Measured = p.Number == s.Default, p.Pods, p.Ready, v.measured
 			port.Incomplete, port.Routed, port.Imported, port.FailedOverTo = v.incomplete, p.Routed, p.Imported, p.Peer
+			port.Headless, port.Uncounted = p.Headless, v.names.MissesCalls(s.Key, p)
 		}
 		for _, pod := range s.Pods {
 			v.byName[pod.Address] = out

@@ -29,7 +29,12 @@ func (m *Mesh) ListCalls() ([]traffic.Stats, []traffic.RefusalStats) {
 // A Service with the pod's name hides the others.
 func (m *Mesh) indexSoleFronts() map[traffic.Flow]traffic.Flow {
 	out := map[traffic.Flow]traffic.Flow{}
+	isHeadless := map[string]bool{}
+	for _, s := range m.Services {
+		isHeadless[s.Key] = s.IsHeadless()
+	}
 	for target, fronts := range m.IndexFronts() {
+		fronts = slices.DeleteFunc(fronts, func(f traffic.Flow) bool { return isHeadless[f.Service] })
 		if slices.ContainsFunc(fronts, func(f traffic.Flow) bool { return f.Service == target.Service }) {
 			fronts = slices.DeleteFunc(fronts, func(f traffic.Flow) bool { return f.Service != target.Service })
 		}

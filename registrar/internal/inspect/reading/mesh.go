@@ -70,6 +70,7 @@ func (m *Mesh) Add(readings []Reading, err error) {
 			m.RouteGaps[r.Node] = gap
 		}
 		m.addPods(r)
+		r.Workloads = addSeenPorts(r, previous[r.Node])
 		r.Services, r.Counters = nil, traffic.Counters{}
 		r.Plaintext = datePlaintext(r, previous[r.Node], time.Now())
 		if last, ok := previous[r.Node]; ok && r.Time.IsZero() {

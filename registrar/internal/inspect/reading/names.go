@@ -14,6 +14,11 @@ import (
 type Names struct {
 	// byAccount holds the name of the only workload that has a ServiceAccount.
 	byAccount map[string]string
+	// users holds the sorted workloads of each ServiceAccount.
+	users map[string][]string
+	// byPort is the result of indexServers, and isRenamedTo has its names with their ports.
+	byPort      map[traffic.Flow]string
+	isRenamedTo map[traffic.Flow]bool
 	// byService holds the sorted names of the workloads behind each service.
 	byService map[string][]string
 	// identities holds the sorted identities of each workload, as an access rule writes them.
@@ -50,6 +55,13 @@ func (m *Mesh) IndexNames() *Names {
 		if isComplete && len(names) == 1 && !isService && !isDefault(account) && n.identities[account] == nil {
 			n.byAccount[account] = names[0]
 		}
+	}
+	n.users, n.isRenamedTo = users, map[traffic.Flow]bool{}
+	if isComplete {
+		n.byPort = m.indexServers()
+	}
+	for key, name := range n.byPort {
+		n.isRenamedTo[traffic.Flow{Service: name, Port: key.Port}] = true
 	}
 	return n
 }

@@ -57,6 +57,8 @@ type Workload struct {
 	Names []string `json:"names"`
 	// ReportedName is the name in Names under which the pod counts the calls to Kubernetes Services.
 	ReportedName string `json:"reportedName,omitempty"`
+	// Ports are the TCP ports that the pod's containers declare. Mesh adds those that have had connections.
+	Ports []uint16 `json:"ports,omitempty"`
 	// Unnamed is set if the pod can call only Kubernetes Services and pod addresses.
 	Unnamed bool `json:"unnamed,omitempty"`
 }
@@ -76,6 +78,9 @@ type Service struct {
 	// Routes has an entry for the Kubernetes Service and for the mesh hostname, if they are parents of routes.
 	Routes []status.RouteParent `json:"routes,omitempty"`
 }
+
+// IsHeadless reports whether the service's ports belong to a headless Service.
+func (s Service) IsHeadless() bool { return len(s.Ports) > 0 && s.Ports[0].Headless }
 
 // FindSettings returns the settings of one of the service's ports.
 func (s Service) FindSettings(number uint16) setting.Summary {
@@ -103,6 +108,8 @@ type Port struct {
 	Protocol string `json:"protocol"`
 	Pods     int    `json:"pods"`
 	Ready    int    `json:"ready"`
+	// Headless is set if clients call the pods by IP, ready or not. Number is then the pods' own port, as in the metrics.
+	Headless bool `json:"headless,omitempty"`
 	// Routed is set if routes decide where all requests go, so that the port itself needs no pods.
 	Routed bool `json:"routed,omitempty"`
 	setting.Summary
@@ -113,7 +120,9 @@ type Port struct {
 }
 
 // IsDown reports whether the port depends on pods, of which none is ready.
-func (p Port) IsDown() bool { return p.Pods > 0 && p.Ready == 0 && !p.Routed && p.Peer == "" }
+func (p Port) IsDown() bool {
+	return p.Pods > 0 && p.Ready == 0 && !p.Routed && !p.Headless && p.Peer == ""
+}
 
 // Pod is a pod of a service. Its name is namespace/name.
 type Pod struct {

@@ -57,7 +57,7 @@ func (all groups) ensure(q Query, f traffic.Flow) *group {
 
 // buildKey returns the fields of a flow that identify its row.
 func (q *Query) buildKey(f traffic.Flow) traffic.Flow {
-	key := traffic.Flow{Service: q.names.Rename(f.Service), Route: f.Route}
+	key := traffic.Flow{Service: q.names.RenameServer(f), Route: f.Route}
 	switch q.By {
 	case ByPort:
 		key.Port = f.Port

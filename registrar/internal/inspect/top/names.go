@@ -38,6 +38,7 @@ func (r Report) hasOtherWorkloads() bool {
 // given as namespace/name. ok is false if no row belongs to them.
 func (m *Monitor) SelectPods(q Query, pods []string) (_ Query, ok bool) {
 	var keys []string
+	q.names = m.chooseNames(q)
 	for _, s := range m.mesh.Services {
 		if slices.ContainsFunc(s.Pods, func(p reading.Pod) bool { return slices.Contains(pods, p.Name) }) {
 			keys = append(keys, s.Key)
@@ -46,10 +47,10 @@ func (m *Monitor) SelectPods(q Query, pods []string) (_ Query, ok bool) {
 	byPod := m.mesh.IndexReportedNames()
 	flows, _ := m.mesh.ListCalls()
 	for _, f := range flows {
-		name := m.names.Rename(f.Service)
+		name := m.names.RenameServer(f.Flow)
 		// A service can have the name of pods that it does not select.
-		if m.byHost[f.Service] == nil && slices.ContainsFunc(pods, func(pod string) bool { return byPod[pod] == name }) {
-			keys = append(keys, f.Service)
+		if (m.byHost[f.Service] == nil || name != f.Service) && slices.ContainsFunc(pods, func(pod string) bool { return byPod[pod] == name }) {
+			keys = append(keys, q.names.RenameServer(f.Flow))
 		}
 	}
 	for _, key := range slices.Backward(keys) {

@@ -53,8 +53,10 @@ func (q *Query) selects(f traffic.Flow) bool {
 	if q.outgoing {
 		return callerNamespace == q.Namespace && namespace != q.Namespace
 	}
-	_, renamed := splitKey(q.names.Rename(f.Service))
-	isNamed := q.Service == "" || name == q.Service || renamed == q.Service || slices.Contains(strings.Fields(q.others), name)
+	_, renamed := splitKey(q.names.RenameServer(f))
+	isNamed := q.Service == "" || name == q.Service || renamed == q.Service || slices.ContainsFunc(strings.Fields(q.others), func(other string) bool {
+		return other == name || other == renamed
+	})
 	return (q.Namespace == "" || namespace == q.Namespace) && isNamed && (q.Port == "" || f.Port == q.Port)
 }
 

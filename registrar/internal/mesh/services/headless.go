@@ -155,6 +155,9 @@ type Member struct {
 
 	Pod     model.PodRef
 	Address netip.Addr
+	// Node and Ready are as in the Service's slice.
+	Node  string
+	Ready bool
 }
 
 // addMembers completes the view of a headless Service. A port is raw TCP if it is that at all of its mesh pods.
@@ -168,7 +171,11 @@ func (e *Engine) addMembers(v *View) {
 				known[at.Addr()] = e.listPodPorts(a)
 			}
 			if p, ok := findPodPort(known[at.Addr()], at.Port()); ok {
-				view.Members = append(view.Members, Member{PodPort: p, Pod: a.records[0].pod, Address: at.Addr()})
+				m := Member{PodPort: p, Pod: a.records[0].pod, Address: at.Addr()}
+				if i := slices.IndexFunc(a.listings, func(l listing) bool { return serviceOf(l.slice) == v.Key }); i >= 0 {
+					m.Node, m.Ready = a.listings[i].Node, a.listings[i].Ready
+				}
+				view.Members = append(view.Members, m)
 			}
 		}
 		switch first := slices.IndexFunc(view.Members, Member.IsHTTP); {

@@ -70,7 +70,8 @@ func TestBackAfterSearch(t *testing.T) {
 	b.openPage("/checks")
 	b.openPage("/")
 	before := evaluate[int](b, "history.length")
-	b.pressKeys("/caller-1")
+	evaluate[int](b, "search.focus(), 0")
+	b.pressKeys("caller-1")
 	if added := evaluate[int](b, "history.length") - before; added != 1 {
 		t.Fatalf("the search adds %d entries to the history", added)
 	}
