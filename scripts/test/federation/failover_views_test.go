@@ -55,13 +55,13 @@ func TestFailoverViews(t *testing.T) {
 	calls := callSteadily(t, w.web, "http://"+b.Address(80)+"?rate=20")
 
 	awaitPlugin(t, w.B, `\npayments +80→8080 +http +0/1 +[1-9][0-9.]+ +0 .*\n  failed over to mesh-a\n`+
-		`payments +5432 +tcp +0/1 .* 1\n  failed over to mesh-a\npayments-a +80 +http +0/0 .*\n  failed over to mesh-a\n`, "top", "--interval=1s", "--sort=name")
+		`payments +5432 +tcp +0/1 .* 1( +\S+)?\n  failed over to mesh-a\npayments-a +80 +http +0/0 .*\n  failed over to mesh-a\n`, "top", "--interval=1s", "--sort=name")
 	awaitPlugin(t, w.A, `\npayments +80→8080 +http +`+webIdentity+` +[1-9][0-9.]+ +0 .*\npayments +5432 +tcp +`+webIdentity+` `,
 		"top", "payments", "--interval=1s", "--sort=name")
 	awaitPlugin(t, w.A, `port 80→8080: .*\n +`+webIdentity+` +allowed `, "access", "payments")
 	calls.Stop(t, load.Want{From: []string{"payments-a:8080"}})
 
 	b.ListEndpoints(t, b.pod.Endpoint)
-	awaitPlugin(t, w.B, `\npayments +5432 +tcp +1/1 .* 1\n  includes calls to mesh-a\n`, "top", "--interval=1s")
+	awaitPlugin(t, w.B, `\npayments +5432 +tcp +1/1 .* 1( +\S+)?\n  includes calls to mesh-a\n`, "top", "--interval=1s")
 	wantOpen()
 }
