@@ -1,7 +1,9 @@
 package resource
 
 import (
+	"fmt"
 	"strconv"
+	"time"
 
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -153,6 +155,13 @@ func ifLasted(key string, milliseconds uint32) *accesslogv3.AccessLogFilter {
 	}}
 }
 
+// ifYounger selects the entries of calls that have lasted at most this long so far.
+func ifYounger(age time.Duration) *accesslogv3.AccessLogFilter {
+	out := ifLasted("", uint32(age.Milliseconds()))
+	out.GetDurationFilter().GetComparison().Op = accesslogv3.ComparisonFilter_LE
+	return out
+}
+
 const grpcContentType = "application/grpc"
 
 func isGRPC() *accesslogv3.AccessLogFilter {
@@ -211,23 +220,31 @@ func requestsFrom(call string, c caller) []*accesslogv3.AccessLog {
 
 // logConnectionsFrom adds the logs of raw TCP connections at the source to the proxy.
 func logConnectionsFrom(call string, c caller, proxy *tcpproxyv3.TcpProxy) {
-	logConnections(call, call, c, proxy)
+	proxy.AccessLogOptions = &tcpproxyv3.TcpProxy_TcpAccessLogOptions{FlushAccessLogOnConnected: true}
+	proxy.AccessLog = append([]*accesslogv3.AccessLog{openConnections(call, datav3.AccessLogType_TcpUpstreamConnected)}, logClosed(call, call, c)...)
 }
+
+// acceptedDelay is the age at which a connection to a pod's address has certainly reached an application. By then, Envoy has given up
+// on the pod, or the pod's Envoy has reset a connection to a closed port.
+const acceptedDelay = connectTimeout + time.Second
 
 // logAddressCalls is like logConnectionsFrom, for calls to pod addresses. call lacks the port. A caller can dial any
-// port, and its Envoy cannot tell whether an application accepted the connection. So that a port scan does not fill
-// the statistics, only connections on which the server sent something are counted by port.
+// port, and its Envoy is not told whether an application accepted the connection. So that a port scan does not fill
+// the statistics, a connection counts by port only if the server has sent something, or if it has lasted for acceptedDelay.
 func logAddressCalls(call string, c caller, proxy *tcpproxyv3.TcpProxy) {
-	logConnections(call, call+"%CEL("+hasResponse+" ? destination.port : '')%", c, proxy)
+	proxy.AccessLogOptions = &tcpproxyv3.TcpProxy_TcpAccessLogOptions{AccessLogFlushInterval: wrapDuration(acceptedDelay)}
+	// Each periodic entry would add to the gauge, so only the first passes. Envoy subtracts it when the connection is destroyed.
+	open := restrictLog(openConnections(call+dialedPort, datav3.AccessLogType_TcpPeriodic),
+		ifAll(ifLogType(false, datav3.AccessLogType_TcpPeriodic), ifYounger(2*acceptedDelay-acceptedDelay/20)))
+	hasLasted := fmt.Sprintf("has(upstream.local_address) && request.duration > duration('%s')", acceptedDelay)
+	proxy.AccessLog = append([]*accesslogv3.AccessLog{open}, logClosed(call, call+"%CEL("+hasResponse+" || "+hasLasted+" ? destination.port : '')%", c)...)
 }
 
-// logConnections tags the totals of closed connections with closedCall, and all other statistics with call.
-func logConnections(call, closedCall string, c caller, proxy *tcpproxyv3.TcpProxy) {
-	proxy.AccessLogOptions = &tcpproxyv3.TcpProxy_TcpAccessLogOptions{FlushAccessLogOnConnected: true}
-	proxy.AccessLog = []*accesslogv3.AccessLog{
-		openConnections(call), atEnd(connectionStatistics(closedCall)), atEnd(refusedConnections(call)), atEnd(connectionLog(c)),
-	}
+// logClosed returns the logs of closed connections. It tags their totals with closedCall, and their refusals with call.
+func logClosed(call, closedCall string, c caller) []*accesslogv3.AccessLog {
+	logs := []*accesslogv3.AccessLog{atEnd(connectionStatistics(closedCall)), atEnd(refusedConnections(call)), atEnd(connectionLog(c))}
 	if c.podID != "" {
-		proxy.AccessLog = append(proxy.AccessLog, atEnd(recordConnections(c.podID)))
+		logs = append(logs, atEnd(recordConnections(c.podID)))
 	}
+	return logs
 }

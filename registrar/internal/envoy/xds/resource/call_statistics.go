@@ -45,12 +45,12 @@ func connectionStatistics(call string) *accesslogv3.AccessLog {
 }
 
 // openConnections tracks the number of open raw TCP connections, many of which stay open for days. Only the
-// source counts them.
-func openConnections(call string) *accesslogv3.AccessLog {
+// source counts them, from their entry of the type from.
+func openConnections(call string, from datav3.AccessLogType) *accesslogv3.AccessLog {
 	l := statsLogger(buildScope(stats.OpenSeries, call), &statsv3.Config{Gauges: []*statsv3.Config_Gauge{{
 		Stat: &statsv3.Config_Stat{Name: "open_connections", Tags: buildCallTags(call)}, ValueFixed: wrapperspb.UInt64(1),
 		AddSubtract: &statsv3.Config_Gauge_PairedAddSubtract{
-			AddLogType: datav3.AccessLogType_TcpUpstreamConnected, SubLogType: datav3.AccessLogType_TcpConnectionEnd,
+			AddLogType: from, SubLogType: datav3.AccessLogType_TcpConnectionEnd,
 		},
 	}}})
 	// Envoy logs an error if a connection closes without having been counted.

@@ -2,6 +2,7 @@ package wire_test
 
 import (
 	"log/slog"
+	"errors"
 	"maps"
 	"strings"
 	"testing"
@@ -52,6 +53,7 @@ func TestWireServiceCalls(t *testing.T) {
 		m.setServiceListeners(server)
 		server.ServeHTTP(m, ":8080", wiretest.Echo("web"))
 		server.ServeTCP(m, ":5432", serveEcho)
+		server.ServeTCP(m, ":5433", serveEcho)
 		web, closed := m.clusterIP(1, httpPort), m.clusterIP(2, httpPort)
 		m.setKubePort(web, "shop", m.endpointAt(server, 8080))
 		m.setKubePort(closed, "shop", m.endpointAt(server, 7000))
@@ -61,19 +63,29 @@ func TestWireServiceCalls(t *testing.T) {
 			m.readGreeting(client, m.portOf(server, 7001+number).String())
 		}
 		open := client.pingEcho(m, m.portOf(server, 5432).String())
+		silent, err := client.DialContext(m.Context(), "tcp", m.portOf(server, 5432).String())
+		scanning, scanErr := client.DialContext(m.Context(), "tcp", m.portOf(server, 7021).String()) // it keeps its socket
+		if err != nil || scanErr != nil {
+			m.Fatal(err, scanErr)
+		}
 
 		const caller = `source_namespace="default",source_service="client",destination_namespace="default",destination_service=`
 		const from, at = `{reporter="source",` + caller, `{reporter="destination",` + caller
-		m.awaitCallMetrics(`open_connections` + from + `"shop",port="",protocol="tcp"} 1`)
-		_ = open.Close()
+		m.awaitCallMetrics(`open_connections` + from + `"shop",port="5432",protocol="tcp"} 2`)
+		// The next connection shows when the first two have had their second periodic entry, which must not count.
+		later := client.pingEcho(m, m.portOf(server, 5433).String())
+		m.awaitCallMetrics(`open_connections`+from+`"shop",port="5433",protocol="tcp"} 1`)
+		_ = errors.Join(later.Close(), scanning.Close())
+		m.awaitCallMetrics(`open_connections`+from+`"shop",port="5433",protocol="tcp"} 0`, `open_connections`+from+`"shop",port="5432",protocol="tcp"} 2`)
+		_ = errors.Join(open.Close(), silent.Close())
 		m.awaitCallMetrics(
 			`requests_total`+from+`"web",port="80",protocol="http",code="200",grpc_status=""} 1`,
 			`requests_total`+from+`"web",port="80",protocol="http",code="503",grpc_status=""} 1`,
 			`requests_total`+at+`"app",port="8080",protocol="http",code="200",grpc_status=""} 1`,
 			`refused_requests_total`+at+`"app",port="7000",protocol="http",dialled="web",reason="application not reached"} 4`,
-			`open_connections`+from+`"shop",port="",protocol="tcp"} 0`,
-			`connections_total`+from+`"shop",port="5432",protocol="tcp",code="-"} 1`,
-			`connections_total`+from+`"shop",port="",protocol="tcp",code="-"} 20`,
+			`open_connections`+from+`"shop",port="5432",protocol="tcp"} 0`,
+			`connections_total`+from+`"shop",port="5432",protocol="tcp",code="-"} 2`,
+			`connections_total`+from+`"shop",port="",protocol="tcp",code="-"} 21`,
 			`connection_sent_bytes_total`+at+`"app",port="5432",protocol="tcp"} 4`,
 			`refused_connections_total`+at+`"app",port="7020",protocol="tcp",dialled="`+m.portOf(server, 15009).String()+`",reason="UpstreamConnectionFailure,UpstreamRetryLimitExceeded"} 1`,
 		)

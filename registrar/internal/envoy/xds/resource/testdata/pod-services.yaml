@@ -543,8 +543,26 @@ Listener/services-pod|c1-eth0:
         cluster: pods|tcp
         access_log:
         - name: envoy.access_loggers.stats
-          filter: {$ref: parts/log-filters/out_tcp/open_connections}
-          typed_config: {$ref: parts/loggers/out_tcp/open_connections}
+          filter:
+            $ref: parts/log-filters/out_tcp/open_connections
+            and_filter:
+              filters:
+              - and_filter:
+                  filters:
+                  - {log_type_filter: {types: [TcpPeriodic]}}
+                  - {duration_filter: {comparison: {op: LE, value: {default_value: 7800}}}}
+              - extension_filter:
+                  name: envoy.access_loggers.extension_filters.cel
+                  typed_config:
+                    '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                    expression: has(upstream.local_address)
+            extension_filter: null
+          typed_config:
+            $ref: parts/loggers/out_tcp/open_connections
+            gauges:
+            - stat: {name: open_connections, tags: [{name: call, value_format: $call}]}
+              value_fixed: "1"
+              add_subtract: {add_log_type: TcpPeriodic, sub_log_type: TcpConnectionEnd}
         - name: envoy.access_loggers.stats
           filter: {$ref: parts/log-filters/out_tcp/connections}
           typed_config:
@@ -554,7 +572,7 @@ Listener/services-pod|c1-eth0:
                 name: connection_duration
                 tags:
                 - name: call
-                  value_format: 'source|default/payments|tcp://%UPSTREAM_PEER_URI_SAN%:%CEL((''portolan.response_bytes'' in filter_state ? filter_state[''portolan.response_bytes''] != b''0'' : response.size > 0) ? destination.port : '''')%'
+                  value_format: 'source|default/payments|tcp://%UPSTREAM_PEER_URI_SAN%:%CEL((''portolan.response_bytes'' in filter_state ? filter_state[''portolan.response_bytes''] != b''0'' : response.size > 0) || has(upstream.local_address) && request.duration > duration(''4s'') ? destination.port : '''')%'
               unit: Milliseconds
               value_format: '%DURATION%'
             counters:
@@ -562,31 +580,41 @@ Listener/services-pod|c1-eth0:
                 name: connections
                 tags:
                 - name: call
-                  value_format: 'source|default/payments|tcp://%UPSTREAM_PEER_URI_SAN%:%CEL((''portolan.response_bytes'' in filter_state ? filter_state[''portolan.response_bytes''] != b''0'' : response.size > 0) ? destination.port : '''')%'
+                  value_format: 'source|default/payments|tcp://%UPSTREAM_PEER_URI_SAN%:%CEL((''portolan.response_bytes'' in filter_state ? filter_state[''portolan.response_bytes''] != b''0'' : response.size > 0) || has(upstream.local_address) && request.duration > duration(''4s'') ? destination.port : '''')%'
                 - {name: code, value_format: '%RESPONSE_FLAGS%'}
               value_fixed: "1"
             - stat:
                 name: connection_received_bytes
                 tags:
                 - name: call
-                  value_format: 'source|default/payments|tcp://%UPSTREAM_PEER_URI_SAN%:%CEL((''portolan.response_bytes'' in filter_state ? filter_state[''portolan.response_bytes''] != b''0'' : response.size > 0) ? destination.port : '''')%'
+                  value_format: 'source|default/payments|tcp://%UPSTREAM_PEER_URI_SAN%:%CEL((''portolan.response_bytes'' in filter_state ? filter_state[''portolan.response_bytes''] != b''0'' : response.size > 0) || has(upstream.local_address) && request.duration > duration(''4s'') ? destination.port : '''')%'
               value_format: '%COALESCE({"operators":[{"command":"FILTER_STATE","param":"portolan.request_bytes:PLAIN"},"BYTES_RECEIVED"]})%'
             - stat:
                 name: connection_sent_bytes
                 tags:
                 - name: call
-                  value_format: 'source|default/payments|tcp://%UPSTREAM_PEER_URI_SAN%:%CEL((''portolan.response_bytes'' in filter_state ? filter_state[''portolan.response_bytes''] != b''0'' : response.size > 0) ? destination.port : '''')%'
+                  value_format: 'source|default/payments|tcp://%UPSTREAM_PEER_URI_SAN%:%CEL((''portolan.response_bytes'' in filter_state ? filter_state[''portolan.response_bytes''] != b''0'' : response.size > 0) || has(upstream.local_address) && request.duration > duration(''4s'') ? destination.port : '''')%'
               value_format: '%COALESCE({"operators":[{"command":"FILTER_STATE","param":"portolan.response_bytes:PLAIN"},"BYTES_SENT"]})%'
         - name: envoy.access_loggers.stats
           filter: {$ref: parts/log-filters/out_tcp/refused_connections}
-          typed_config: {$ref: parts/loggers/out_tcp/refused_connections}
+          typed_config:
+            $ref: parts/loggers/out_tcp/refused_connections
+            counters:
+            - stat:
+                name: refused_connections
+                tags:
+                - {name: call, value_format: 'source|default/payments|tcp://%UPSTREAM_PEER_URI_SAN%:'}
+                - {name: dialled, value_format: '%DOWNSTREAM_LOCAL_ADDRESS%'}
+                - {name: reason, value_format: '%RESPONSE_FLAGS_LONG%'}
+              value_fixed: "1"
         - name: envoy.access_loggers.stdout
           filter: {$ref: parts/log-filters/out_tcp/stdout}
           typed_config: {$ref: parts/loggers/out_tcp/stdout}
         - name: envoy.access_loggers.tcp_grpc
           filter: {$ref: parts/log-filters/out_tcp/records}
           typed_config: {$ref: parts/loggers/out_tcp/records}
-        $call: 'source|default/payments|tcp://%UPSTREAM_PEER_URI_SAN%:'
+        access_log_options: {access_log_flush_interval: 4s, flush_access_log_on_connected: null}
+        $call: source|default/payments|tcp://%UPSTREAM_PEER_URI_SAN%:%DOWNSTREAM_LOCAL_PORT%
         on_demand: null
         max_connect_attempts: null
         backoff_options: null
