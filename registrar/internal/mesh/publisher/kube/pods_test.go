@@ -1,0 +1,67 @@
+package kube
+
+import (
+	"net/netip"
+	"testing"
+
+	"github.com/portolan-mesh/portolan/api/port"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
+	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/registry"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
+)
+
+// addHeadless adds mesh pods in 10.subnet.0.0/24 with a headless Service, and returns their HTTP ports.
+func addHeadless(t *testing.T, p *Publisher, namespace string, subnet, pods byte) (out []netip.AddrPort) {
+	t.Helper()
+	key, ports := model.ServiceKey{Namespace: namespace, Name: "db"}, []model.ServicePort{{Name: "http", Number: 8080}}
+	slice := model.EndpointSlice{Key: model.SliceKey{Namespace: namespace, Name: key.Name}, Service: key.Name, Headless: true, Ports: ports}
+	for i := range pods {
+		ip := netip.AddrFrom4([4]byte{10, subnet, 0, 1 + i})
+		slice.Endpoints, out = append(slice.Endpoints, model.SliceEndpoint{Address: ip}), append(out, netip.AddrPortFrom(ip, 8080))
+		p.OnRegistry(registry.Event{Kind: registry.Upsert, Endpoint: model.Endpoint{
+			UID: ip.String(), Generation: 1, PodName: ip.String(), PodUID: "uid", Service: key, Weight: 1,
+			Identity:  model.Identity{TrustDomain: "aether.internal", Namespace: namespace, Account: "db"},
+			Addresses: []netip.Addr{ip}, Metadata: map[string]string{model.ServicesKey: "true"},
+		}})
+	}
+	p.applyWatched(t.Context(), services.Batch{Services: []model.KubeService{{Key: key, Ports: ports}}, Slices: []model.EndpointSlice{slice}})
+	return out
+}
+
+// A namespace whose called pods fill Envoy's memory keeps those ports as HTTP, and its other ports become raw TCP instead of being
+// refused. Another namespace loses nothing, and the ports return when there is room.
+func TestPodClustersHaveShares(t *testing.T) {
+	t.Parallel()
+	const room = 4
+	kernel := memoryDestinations{}
+	p := newSynced(t, kernel)
+	p.SetNamespaces([]string{"ops", "shop"}, nil, nil)
+	p.clusters.trustDomain, p.clusters.pods.shares = "aether.internal", model.SharesEnforce
+	p.clusters.heapLimit = uint64(2 * podClustersDivisor * room * resource.EstimateKubeCluster(1))
+	scraped, others := addHeadless(t, p, "ops", 1, room+1), addHeadless(t, p, "shop", 2, 1)
+	var called []cache.Key
+	for _, at := range scraped[:room] {
+		key := cache.Key{Kind: cache.OnDemandCluster, Name: resource.KubeClusterName(port.ClassHTTP, at)}
+		p.clusters.cached[key], called = struct{}{}, append(called, key) // in the place of a subscriber
+	}
+	check := func(uncalled model.Destination, excesses int) {
+		t.Helper()
+		p.writeDestinations(t.Context())
+		if kernel[scraped[0]] != model.ToServiceHTTP || kernel[others[0]] != model.ToServiceHTTP || kernel[scraped[room]] != uncalled {
+			t.Errorf("destinations %v, want %v at %s and HTTP at the others", kernel, uncalled, scraped[room])
+		}
+		if view, _ := p.LookupAddress(scraped[room].Addr()); view.Ports[0].IsHTTP() != (uncalled == model.ToServiceHTTP) {
+			t.Errorf("the tools see %+v", view.Ports)
+		}
+		if got := p.ListExcesses(); len(got) != excesses || excesses > 0 && got[0].Namespace != "ops" {
+			t.Errorf("excesses: %+v", got)
+		}
+	}
+	check(model.ToServiceHTTP, 0)
+	p.OnDemand(cache.Demand{Wanted: called})
+	check(model.NotCaptured, 1)
+	p.OnDemand(cache.Demand{Dropped: called[1:2]})
+	check(model.ToServiceHTTP, 0)
+}
