@@ -50,7 +50,7 @@ func (p FaultPreview) Review() []model.Problem {
 	}
 	isListed := slices.ContainsFunc(w.Listed, func(q port.Port) bool { return q.Number == p.Port })
 	if len(forwards) == 0 && !isListed && p.Services != nil && !p.IsAlwaysHTTP {
-		found = append(found, newWarning(fmt.Sprintf("no Service leads to port %d, and calls to a pod IP are raw TCP, so the fault has no effect", p.Port),
+		found = append(found, newWarning(fmt.Sprintf("no Service leads to port %d, and calls to a pod IP are raw TCP without a headless Service, so the fault has no effect", p.Port),
 			"list the port in "+annotation.KeyPorts))
 	}
 	return found
@@ -62,10 +62,13 @@ func (p FaultPreview) reviewForward(f model.Forward, own annotation.Balancing) (
 	calls := fmt.Sprintf("calls to port %d of the Service %s are raw TCP", f.Number, f.Service)
 	switch protocol := services.FindDeclared(f.Service, f.ServicePort, p.HTTPPorts, f.Target); {
 	case p.IsAlwaysHTTP:
-	case protocol == port.TCP || len(s.ClusterIPs) == 0:
+	case protocol == port.TCP:
 		return []model.Problem{newWarning(calls+", so they get no fault", fmt.Sprintf("if they are HTTP, list port %d in %s", p.Port, annotation.KeyPorts))}
 	case protocol == port.Unknown:
 		found = append(found, newWarning(calls+" and get no fault, unless a route names that port", "if they are HTTP, set appProtocol: http"))
+	}
+	if len(s.ClusterIPs) == 0 { // its clients choose the pod, so none is ejected
+		return found
 	}
 	byPort, _ := s.ParseBalancing()
 	return append(found, p.reviewEjection(byPort.Find(f.Number).Or(own))...)

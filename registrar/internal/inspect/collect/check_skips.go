@@ -32,10 +32,17 @@ func (c *Check) collectSkipFacts(ctx context.Context, facts auditcollect.Facts) 
 	defer cancel()
 	return skipFinder{
 		endpoints:  indexSkippable(c.src.Routes.List(), c.src.Kube.Services()),
-		listDialed: func(p model.Pod) ([]netip.AddrPort, error) { return inbound.ListRedirected(p.Netns, port.ServicesPod) },
+		listDialed: func(p model.Pod) ([]netip.AddrPort, error) { return listDialed(p.Netns) },
 		isMeshed:   func(a netip.Addr) bool { _, ok := c.src.Kube.LookupAddress(a); return ok },
 		now:        facts.Now,
 	}.findSkips(ctx, facts.Pods)
+}
+
+// listDialed includes the HTTP ports of headless Services, whose pods can have other Services too. No endpoint has a ClusterIP.
+func listDialed(netns string) ([]netip.AddrPort, error) {
+	raw, rawErr := inbound.ListRedirected(netns, port.ServicesPod)
+	http, err := inbound.ListRedirected(netns, port.ServicesHTTP)
+	return append(raw, http...), cmp.Or(rawErr, err)
 }
 
 // skippablePort is a Service port with what a caller's Envoy applies to it.

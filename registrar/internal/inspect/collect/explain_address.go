@@ -22,6 +22,7 @@ import (
 func (c kubeCall) describeAddress(address netip.Addr) explain.KubeEndpoint {
 	v, known := c.src.Kube.LookupAddress(address)
 	e := explain.KubeEndpoint{Pod: formatPodRef(v.Pod), Target: netip.AddrPortFrom(address, c.f.Call.KubePort()), SPIFFE: v.Identity, Plaintext: !known}
+	e.Headless = describePodPort(v, e.Target.Port())
 	if slices.Contains(v.ClosedPorts, e.Target.Port()) {
 		e.Listening = new(false)
 	}

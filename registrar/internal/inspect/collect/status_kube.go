@@ -27,9 +27,11 @@ func (c *Status) addKubeServices(doc *status.Document) {
 	routed, backends := indexRoutedPorts(doc.Routes), indexBackends(doc.Routes)
 	for _, v := range views {
 		s := convertKubeService(v, causes)
-		if routed.coversService(v) { // its own endpoints matter only if it is also a backend, which the routes' findings cover
+		switch {
+		case s.Headless: // its calls are carried with or without routes
+		case routed.coversService(v): // its own endpoints matter only if it is also a backend, which the routes' findings cover
 			s.Carried, s.Reason, s.UnmatchedSelector, s.Plaintext = true, model.Problem{}, "", nil
-		} else if !s.Carried && hasRoutedPort(v) {
+		case !s.Carried && hasRoutedPort(v):
 			s.Reason.Cause += ", and the mesh carries only its ports with routes"
 		}
 		addSettings(&s, v, backends)
@@ -84,13 +86,13 @@ func convertKubeService(v services.View, causes map[string]model.Problem) status
 		Ports: []status.KubeServicePort{}, UnmatchedSelector: v.UnmatchedSelector, Invalid: setting.ReviewService(v.Object),
 	}
 	if v.Reason == services.Headless {
-		out.HeadlessSelector = v.Selector
+		out.Headless, out.HeadlessSelector = true, v.Selector
 	}
 	// Any other reason applies whatever the pods do.
 	namePods := v.Carried() || v.Reason == services.NoMeshEndpoints && v.HasSelector
 	plaintext := map[string]status.PlaintextEndpoint{}
 	for _, p := range v.Ports {
-		counts := status.KubeServicePort{Name: p.Name, Port: p.Number, Protocol: p.Protocol.String(), Routed: p.Routed}
+		counts := status.KubeServicePort{Name: p.Name, Port: p.Number, Protocol: p.Protocol.String(), Routed: p.Routed, Overruled: explainOverruled(v.Key, p)}
 		if p.Failover != nil {
 			counts.Failover = convertFailover(v, p, v.ClusterIPs[0])
 		}

@@ -87,7 +87,11 @@ func (f Facts) checkKubePort() finding {
 	number, service := f.Call.KubePort(), f.Kube.Service
 	s := finding{step: "port", text: fmt.Sprint(number), namesTarget: true}
 	switch {
-	case f.Kube.Direct || len(service.ClusterIPs) == 0: // any port can be called
+	case f.Kube.Direct: // any port can be called
+		if protocol, others := f.Kube.describeDirectProtocols(); protocol != "" && f.Kube.explainBypass(f.Caller, f.Call) == "" {
+			s.text, s.notes = s.text+" ("+protocol+")", others
+		}
+	case len(service.ClusterIPs) == 0:
 	case service.Protocol != "":
 		s.text = f.Kube.formatCalledPort(number) + " (" + service.Protocol + ")"
 	case len(service.Ports) == 0:

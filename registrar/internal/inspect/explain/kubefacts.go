@@ -100,6 +100,8 @@ type KubeEndpoint struct {
 	// ServesHTTP is true if the pod's ports annotation lists the port as HTTP, so that its Envoy rejects anything else. The
 	// pod's own node also sets it for a port with request entries or a rate limit.
 	ServesHTTP bool `json:"servesHTTP,omitempty"`
+	// Headless is nil unless the call is direct, and a headless Service leads to the port.
+	Headless *PodPort `json:"headless,omitempty"`
 	// Rejections are the callers whose latest calls to the port included TLS, raw TCP or CONNECT, or exceeded a rate limit.
 	// Only the pod's own node knows them, because the caller's node sees an ordinary connection.
 	Rejections []Rejection `json:"rejections,omitempty"`

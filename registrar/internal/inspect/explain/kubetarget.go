@@ -78,6 +78,8 @@ func (k *Kube) selectFlows(number uint16) FlowSelector {
 		Port: strconv.Itoa(int(number)),
 	}
 	switch {
+	case k.Direct && k.Endpoints[0].Headless.isHTTP():
+		s.Service, s.onlyTCP = k.Endpoints[0].Headless.Service, false
 	case k.Direct:
 		s.Service = FormatAccount(k.Endpoints[0].SPIFFE)
 	case k.Service.Protocol == port.TCP.String():
@@ -99,7 +101,7 @@ func (k *Kube) convertEndpoint(e *KubeEndpoint, caller string, bypassed bool) en
 		mayBeClosed: e.lacksListeners(),
 		mayLackKey:  e.Plaintext && e.Pod != "",
 		needsQuery:  e.lacksListeners() || selected && (e.Listening == nil || e.ServesHTTP || e.Access.hasRequests() || e.Access.isLimited()),
-		isTunneled:  k.Direct || k.Service.Protocol == tcp,
+		isTunneled:  k.Direct && !e.Headless.isHTTP() || !k.Direct && k.Service.Protocol == tcp,
 		servesHTTP:  e.ServesHTTP,
 	}
 	if !bypassed && !e.Plaintext {

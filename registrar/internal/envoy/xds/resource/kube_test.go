@@ -19,9 +19,9 @@ import (
 func TestKubeParametersRefused(t *testing.T) {
 	t.Parallel()
 	for want, edit := range map[string]func(*resource.Pod){
-		`pod c1-eth0: netns path "netns" is not absolute`:              func(p *resource.Pod) { p.Netns = "netns" },
-		`pod c1-eth0: its name for metrics, "a|b", is not a DNS label`: func(p *resource.Pod) { p.ServicesName = "a|b" },
-		`pod c1-eth0: it has no address to listen on`:                  func(p *resource.Pod) { p.Addresses = nil },
+		`pod c1-eth0: netns path "netns" is not absolute`:                                         func(p *resource.Pod) { p.Netns = "netns" },
+		`pod c1-eth0: its name for metrics, "a|b", is not a DNS label or the name of a component`: func(p *resource.Pod) { p.ServicesName = "a|b" },
+		`pod c1-eth0: it has no address to listen on`:                                             func(p *resource.Pod) { p.Addresses = nil },
 	} {
 		p := resourcetest.NewUnnamedPod("c1-eth0", "payments")
 		edit(&p)
