@@ -30,7 +30,7 @@ spec:
 # The success rate for an analysis with "mirror: true". Only the canary's node counts mirrored requests, and it names
 # the destination after the pod. The canary's pods must therefore have the Deployment's name, and the primary's pods
 # another: select them by the label app.kubernetes.io/name, or by the label app if they lack that label, and give them
-# no mesh hostname.
+# no mesh hostname. The expression also matches that name with a component.
 apiVersion: flagger.app/v1beta1
 kind: MetricTemplate
 metadata: {name: portolan-mirror-success-rate}
@@ -39,7 +39,7 @@ spec:
   query: |
     100 - 100 * (
       sum(rate(portolan_failed_requests_total{reporter="destination",
-        destination_namespace="{{ namespace }}", destination_service="{{ target }}"}[{{ interval }}]))
+        destination_namespace="{{ namespace }}", destination_service=~"{{ target }}(_.+)?"}[{{ interval }}]))
       or vector(0)
     ) / sum(rate(portolan_requests_total{reporter="destination",
-        destination_namespace="{{ namespace }}", destination_service="{{ target }}"}[{{ interval }}]))
+        destination_namespace="{{ namespace }}", destination_service=~"{{ target }}(_.+)?"}[{{ interval }}]))

@@ -94,14 +94,14 @@ func (o *ReconnectOptions) printTable(w io.Writer, r status.BypassReport) error 
 	}
 	count, verb, noun := 0, "reset", "plaintext connection"
 	for _, b := range r.Found {
-		fmt.Fprintf(t, "%s/%s\t%s\t%s\t%d\n", b.Namespace, b.Pod, cmp.Or(b.Workload, "-"), b.FormatTarget(), b.Connections)
+		fmt.Fprintf(t, "%s/%s\t%s\t%s\t%d\n", b.Namespace, b.Pod, status.FormatWorkload(cmp.Or(b.Workload, "-"), b.Caller), b.FormatTarget(), b.Connections)
 		count += b.Connections
 	}
 	if len(r.Outdated) > 0 {
 		fmt.Fprintln(t, "POD\tWORKLOAD\tPATH\tCONNECTIONS")
 	}
 	for _, c := range r.Outdated {
-		fmt.Fprintf(t, "%s\t%s\t%s\t%d\n", c.FormatPod(), cmp.Or(c.Workload, "-"), c.Path, c.Connections)
+		fmt.Fprintf(t, "%s\t%s\t%s\t%d\n", c.FormatPod(), status.FormatWorkload(cmp.Or(c.Workload, "-"), c.Caller), c.Path, c.Connections)
 		count += c.Connections
 	}
 	if o.Outdated {

@@ -196,6 +196,7 @@ func (f Finder) describeHolder(c handover.Connections) status.Holder {
 	h := status.Holder{Connections: len(c.ListStreams())}
 	if c.Pod != nil {
 		h.Namespace, h.Pod, h.Workload = c.Pod.Namespace, c.Pod.Name, f.FindWorkload(*c.Pod)
+		h.Caller = c.Pod.Namespace + "/" + c.Pod.ReportedName()
 	}
 	return h
 }

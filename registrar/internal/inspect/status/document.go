@@ -86,6 +86,8 @@ type Attachment struct {
 	Misbound   []string     `json:"misbound,omitempty"`
 	// Listeners describes all ports on which the applications listen. It is set only while one of Ports is unreachable.
 	Listeners string `json:"listeners,omitempty"`
+	// Component is the pod's name in metrics and tables, if that is the name of a component.
+	Component string `json:"component,omitempty"`
 	// Unnamed is true if the pod uses the mesh only for Kubernetes Services. Service is then empty.
 	Unnamed bool `json:"unnamed,omitempty"`
 	// KubeServices is "on" if the pod uses the mesh for Kubernetes Services, and "standby" while it starts to or after

@@ -5,8 +5,10 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
+	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
 )
 
@@ -43,8 +45,9 @@ type Closing struct {
 type Holder struct {
 	Namespace string `json:"namespace,omitempty"`
 	Pod       string `json:"pod,omitempty"`
-	// Workload is as in Bypass.
+	// Workload and Caller are as in Bypass.
 	Workload    string `json:"workload,omitempty"`
+	Caller      string `json:"caller,omitempty"`
 	Connections int    `json:"connections"`
 }
 
@@ -72,13 +75,22 @@ func (e OldEnvoy) FormatName() string {
 	return fmt.Sprintf("%s (%s)", e.Name, text.JoinParts(", ", e.Release, e.Agent))
 }
 
+// FormatWorkload returns a workload as kubectl takes it, followed by its component's name, under which top and the metrics show
+// it. caller is as in Bypass.
+func FormatWorkload(workload, caller string) string {
+	if _, name, _ := strings.Cut(caller, "/"); annotation.IsComponentName(name) {
+		return workload + " (" + name + ")"
+	}
+	return workload
+}
+
 // DescribeHolders names the workloads with the most connections.
 func (e OldEnvoy) DescribeHolders() string {
 	counts := map[string]int{}
 	for _, h := range e.Holders {
 		name := ingressName
 		if h.Pod != "" {
-			name = cmp.Or(h.Workload, "pod/"+h.Pod) + " in " + h.Namespace
+			name = FormatWorkload(cmp.Or(h.Workload, "pod/"+h.Pod), h.Caller) + " in " + h.Namespace
 		}
 		counts[name] += h.Connections
 	}

@@ -95,13 +95,17 @@ func FormatAddresses(addrs []netip.Addr) []string {
 func (doc Document) printPods(w io.Writer) {
 	t := NewTable()
 	withKube := slices.ContainsFunc(doc.Attachments, func(a Attachment) bool { return a.KubeServices != "" })
-	addRow := func(notes []string, kube string, columns ...string) {
+	withComponent := slices.ContainsFunc(doc.Attachments, func(a Attachment) bool { return a.Component != "" })
+	addRow := func(notes []string, kube, component string, columns ...string) {
+		if withComponent {
+			columns = slices.Insert(columns, 1, cmp.Or(component, "-"))
+		}
 		if withKube {
 			columns = slices.Insert(columns, len(columns)-1, cmp.Or(kube, "off"))
 		}
 		t.AddRow(notes, columns...)
 	}
-	addRow(nil, "KUBERNETES SERVICES", "POD", "SERVICE", "ADDRESS", "STATE", "LISTENING")
+	addRow(nil, "KUBERNETES SERVICES", "COMPONENT", "POD", "SERVICE", "ADDRESS", "STATE", "LISTENING")
 	for _, a := range doc.Attachments {
 		ports := make([]string, 0, len(a.Ports))
 		for _, p := range a.Ports {
@@ -117,10 +121,10 @@ func (doc Document) printPods(w io.Writer) {
 		if a.Listeners != "" && !slices.ContainsFunc(a.Problems, Problem.namesListeners) { // those are reported only after a delay
 			notes = append(notes, "the application listens on "+a.Listeners)
 		}
-		addRow(notes, a.KubeServices, a.Namespace+"/"+a.Pod, cmp.Or(a.Service, "-"), a.Addresses[0].String(), a.State, listening)
+		addRow(notes, a.KubeServices, a.Component, a.Namespace+"/"+a.Pod, cmp.Or(a.Service, "-"), a.Addresses[0].String(), a.State, listening)
 	}
 	for _, o := range doc.Outside {
-		addRow(FormatProblems(o.Problems), "", o.Namespace+"/"+o.Pod, "-", "-", "outside", "")
+		addRow(FormatProblems(o.Problems), "", "", o.Namespace+"/"+o.Pod, "-", "-", "outside", "")
 	}
 	t.Print(w)
 	if len(doc.Attachments) == 0 {
