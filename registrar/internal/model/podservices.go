@@ -54,6 +54,9 @@ type PodServices struct {
 // ReportedName returns the pod's name in its listeners for Kubernetes Services, or "" if it has none.
 func (s PodServices) ReportedName() string { return cmp.Or(s.Reported, s.Name) }
 
+// NameKey holds Pod.ReportedName in a pod's record, if that is not the record's service.
+const NameKey = "aether.io/name"
+
 // FromStartKey marks the record of a pod with PodServices.FromStart. No connection to such a pod is older than its label, so a
 // node that receives the record late resets its pods' plaintext connections to it.
 const FromStartKey = "aether.io/from-start"

@@ -22,7 +22,7 @@ const (
 // Party is one side of a call. Fields that the recording node has not observed are empty.
 type Party struct {
 	Namespace string `json:"namespace,omitempty"`
-	// Service is the party's name in the metrics. For the caller of an inbound call it is the ServiceAccount, or the whole
+	// Service is the party's name in the metrics. It is the ServiceAccount of a pod whose address is unknown, and the whole
 	// identity of a caller in another mesh.
 	Service string `json:"service,omitempty"`
 	// Pod is set only for the recording pod.

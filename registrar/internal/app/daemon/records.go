@@ -1,7 +1,9 @@
 package daemon
 
 import (
+	"cmp"
 	"maps"
+	"net/netip"
 	"slices"
 	"sync"
 
@@ -10,6 +12,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/rtds"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/podnames"
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/usage"
 	"github.com/portolan-mesh/portolan/registrar/internal/record"
 	"github.com/portolan-mesh/portolan/registrar/internal/record/otlp"
@@ -18,6 +21,7 @@ import (
 // records tells Envoy which calls to record, and passes the records on.
 type records struct {
 	trustDomain string
+	names       *podnames.Index
 	runtime     *rtds.Layer
 	exporter    *otlp.Exporter
 	// node selects the calls that are exported. It does not change.
@@ -41,7 +45,7 @@ func newRecords(d *daemon) (*records, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &records{trustDomain: d.cfg.Mesh.TrustDomain, runtime: rtds.NewLayer(), exporter: exporter, node: d.cfg.Telemetry.buildSelection()}
+	r := &records{trustDomain: d.cfg.Mesh.TrustDomain, names: podnames.NewIndex(), runtime: rtds.NewLayer(), exporter: exporter, node: d.cfg.Telemetry.buildSelection()}
 	r.limits = map[string]uint32{}
 	r.consumers = append(r.consumers, exporter.Consume)
 	d.shares = append(d.shares, exporter.ListExcesses)
@@ -106,8 +110,23 @@ func (r *records) sendLayerLocked() error {
 
 func (r *records) receive(m *accesslogv3.StreamAccessLogsMessage) {
 	for _, call := range resource.ParseRecords(m, r.trustDomain) {
+		r.nameRemotePod(&call)
 		for _, consume := range r.consumers {
 			consume(call)
 		}
+	}
+}
+
+// nameRemotePod names a party that Envoy knows only by its certificate: a caller, or the server of raw TCP to a pod IP.
+func (r *records) nameRemotePod(call *record.Record) {
+	party := &call.Source
+	if call.Direction == record.Outbound {
+		party = &call.Destination
+		if dialed, err := netip.ParseAddrPort(call.Dialed); err != nil || call.Request != nil || dialed.Addr().Unmap().String() != party.Address {
+			return
+		}
+	}
+	if address, err := netip.ParseAddr(party.Address); err == nil {
+		party.Service = cmp.Or(r.names.Find(address, party.Identity), party.Service)
 	}
 }

@@ -3,6 +3,7 @@ package metrics
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"errors"
 	"io"
 	"strconv"
@@ -173,13 +174,16 @@ func cutValue(s string) (value, rest string) {
 }
 
 // formatLabels returns the labels of a call. The call's fields are already escaped. Only plaintext calls have the
-// label mtls, only failed-over calls the label peer, and only an old Envoy's calls oldLabel, so that the series of all other
-// calls keep their identity.
+// label mtls, only failed-over calls the label peer, only callers with two names the label source_account, and only an old
+// Envoy's calls oldLabel, so that the series of all other calls keep their identity.
 func formatLabels(c stats.Call) string {
 	labels := `reporter="` + c.Reporter +
-		`",source_namespace="` + c.SourceNamespace + `",source_service="` + c.SourceService +
+		`",source_namespace="` + c.SourceNamespace + `",source_service="` + cmp.Or(c.SourceName, c.SourceService) +
 		`",destination_namespace="` + c.DestinationNamespace + `",destination_service="` + c.DestinationService +
 		`",port="` + c.Port + `",protocol="` + c.Protocol + `"`
+	if c.SourceName != "" {
+		labels += `,source_account="` + c.SourceService + `"`
+	}
 	if c.Plaintext {
 		labels += `,mtls="false"`
 	}

@@ -85,6 +85,7 @@ func (c InboundCounts) add(metric string, call stats.Call, rest string) {
 	if err != nil || n == 0 {
 		return
 	}
+	call.SourceName = "" // access rules know only identities
 	count := c[call]
 	switch {
 	case metric == AccessRefused:

@@ -16,6 +16,8 @@ type Call struct {
 	// SourceNamespace and SourceService identify the caller. If the destination counted the call, SourceService is the
 	// ServiceAccount in the caller's certificate.
 	SourceNamespace, SourceService string
+	// SourceName is the caller's name at the source, if the destination counted the call and knows that it is not SourceService.
+	SourceName string
 	// These fields identify the port that was called. They are empty if the name does not resolve to a port.
 	DestinationNamespace, DestinationService, Port, Protocol string
 	// Plaintext is set if the call went to an endpoint of a Kubernetes Service that is outside the mesh.
@@ -52,6 +54,7 @@ func ParseCall(tag, trustDomain string) (Call, bool) {
 		return Call{}, false
 	}
 	c := Call{Reporter: parts[0], Plaintext: plaintext, Peer: peer}
+	parts[1], c.SourceName = cutCallerName(parts[1], trustDomain)
 	c.SourceNamespace, c.SourceService = ParseParty(parts[1], trustDomain)
 	protocol, called, ok := strings.Cut(parts[2], "://")
 	if !ok {

@@ -1,6 +1,7 @@
 package explain
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -36,7 +37,7 @@ func ListRouteFailures(f Facts, caller model.Pod, local []model.Pod, calls []tra
 	for _, c := range calls {
 		account := ""
 		if c.Inbound && served[traffic.Flow{Service: c.Service, Port: c.Port}] {
-			account = c.Caller
+			account = cmp.Or(c.Account, c.Caller)
 		} else if c.Inbound || c.Port == "" || !outbound.Matches(c.Flow) {
 			continue
 		}

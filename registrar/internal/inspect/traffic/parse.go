@@ -13,6 +13,9 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
 
+// accountLabel has the caller's ServiceAccount at the destination, unless that is its name.
+const accountLabel = "source_account"
+
 // Parse reads the call metrics in the Prometheus text format.
 func Parse(metrics io.Reader) (Counters, error) {
 	families, err := readFamilies(metrics)
@@ -29,8 +32,23 @@ func ParseInbound(metrics io.Reader) (Counters, error) {
 	if err != nil {
 		return Counters{}, err
 	}
+	for _, family := range families {
+		for _, metric := range family.GetMetric() {
+			restoreAccount(metric)
+		}
+	}
 	isInbound := func(l labels) bool { return l["reporter"] == "destination" }
 	return Counters{Calls: buildCounters(families, isInbound).Calls, Refusals: listLimitRefusals(families, isInbound)}, nil
+}
+
+// restoreAccount replaces the caller's name in a destination's series with its ServiceAccount.
+func restoreAccount(metric *dto.Metric) {
+	account := labelsOf(metric)[accountLabel]
+	for _, pair := range metric.GetLabel() {
+		if account != "" && pair.GetName() == "source_service" {
+			pair.Value = &account
+		}
+	}
 }
 
 func readFamilies(metrics io.Reader) (map[string]*dto.MetricFamily, error) {

@@ -33,7 +33,11 @@ func parseRoutes(families map[string]*dto.MetricFamily) *RouteCounters {
 	ensureCall := func(calls callSet, l labels) *Call {
 		flow := l.toFlow()
 		flow.Route, flow.Inbound = record.CleanText(l["route"], record.MaxPath), l["reporter"] == "destination"
-		return calls.ensure(flow)
+		c := calls.ensure(flow)
+		if account := l[accountLabel]; account != "" {
+			c.Account = joinName(l["source_namespace"], account)
+		}
+		return c
 	}
 	for _, m := range families["portolan_route_requests_total"].GetMetric() {
 		l, n := labelsOf(m), readCounter(m)

@@ -151,7 +151,7 @@ func (e *Engine) recordIn(s *service, ep model.Endpoint) *record {
 	}
 	for key := range ep.Metadata {
 		// No subset can select by these keys, so a pod that has no others needs no map.
-		if key != model.ServicesKey && key != model.PortModeKey && key != model.AffinityKey && key != model.FromStartKey {
+		if key != model.ServicesKey && key != model.PortModeKey && key != model.AffinityKey && key != model.FromStartKey && key != model.NameKey {
 			r.metadata = ep.Metadata
 			break
 		}

@@ -37,6 +37,8 @@ type Config struct {
 	Domain      string
 	TrustDomain string
 	VIPRanges   []netip.Prefix
+	// NamesDir is as in resource.Pod.
+	NamesDir string
 	// Self is this node's locality at the start; load assignments prefer it.
 	Self model.Locality
 	// Exports may be nil if nothing is exported.

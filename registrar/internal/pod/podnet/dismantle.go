@@ -16,6 +16,9 @@ import (
 // MigrationDir returns the directory for handover.Config.MigrationDir, which is next to the pin directory.
 func MigrationDir(netnsDir string) string { return filepath.Clean(netnsDir) + ".migration" }
 
+// NamesDir returns the directory for podnames.Index, which is next to the pin directory.
+func NamesDir(netnsDir string) string { return filepath.Clean(netnsDir) + ".names" }
+
 // Dismantle permanently removes the mesh from a node (see attach.Manager.Dismantle). It keeps the services' names and
 // addresses for a later installation. It also keeps a single machine's CA, which others may trust.
 func Dismantle(pods *attach.Manager, netnsDir, stateDir string) error {
@@ -23,6 +26,7 @@ func Dismantle(pods *attach.Manager, netnsDir, stateDir string) error {
 		pods.Dismantle(),
 		removePins(netnsDir),
 		os.RemoveAll(MigrationDir(netnsDir)),
+		os.RemoveAll(NamesDir(netnsDir)),
 		os.RemoveAll(protected.Path(stateDir)),
 		os.RemoveAll(labeled.Path(stateDir)),
 		destinations.Remove(destinations.Dir(netnsDir)),

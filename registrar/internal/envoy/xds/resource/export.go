@@ -164,7 +164,7 @@ func buildExportChains(p Pod) []*listenerv3.FilterChain {
 			c = toAnyPort(p, "", s, portText(s.port), localHost+portText(s.port))
 			c.metadata = buildMetadata(map[string]string{localKey: formatLocal(record.Inbound, p, p.servicesKey())})
 		} else {
-			c = toApplication(p, p.findPort(s.port), s.clients, exportRoutes, peerCaller)
+			c = toApplication(p, p.findPort(s.port), s.clients, exportRoutes)
 		}
 		c.name = e.formatName()
 		c.filters = slices.Insert(c.filters, 0, oneIdentity(e.scope.clients))

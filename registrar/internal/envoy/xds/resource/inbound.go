@@ -85,7 +85,7 @@ func buildInboundListener(p Pod, name string, number uint32, service model.Servi
 		Freebind:               wrapBool(true),
 		StatPrefix:             "in",
 		TrafficDirection:       corev3.TrafficDirection_INBOUND,
-		ListenerFilters:        []*listenerv3.ListenerFilter{serverNameInspector(), tcpServer.buildListenerFilter()},
+		ListenerFilters:        []*listenerv3.ListenerFilter{serverNameInspector(), p.buildServerFilter()},
 		ListenerFiltersTimeout: wrapDuration(handshakeTimeout),
 		TcpKeepalive:           buildKeepalive(),
 		SocketOptions:          []*corev3.SocketOption{buildSendBufferOption()},
@@ -107,15 +107,16 @@ func serverNameInspector() *listenerv3.ListenerFilter {
 
 // portChain returns the filter chain to one port of the application.
 func portChain(p Pod, pt port.Port) *listenerv3.FilterChain {
-	c := toApplication(p, pt, p.Identity.TrustDomain, appRoutes, ownCaller)
+	c := toApplication(p, pt, p.Identity.TrustDomain, appRoutes)
 	c.name = chainName(pt.Number)
 	return mtlsChain(p, c)
 }
 
 // toApplication returns the part of a filter chain that passes the connections of a trust domain's clients to a port of
-// the application. HTTP requests go through the port's routes. caller is the format string for the caller in statistics.
-func toApplication(p Pod, pt port.Port, clients string, routes func(Pod, port.Port) *routev3.RouteConfiguration, caller string) chain {
-	scope, call := p.portScope(pt, clients), toPort(caller, p.Service, pt)
+// the application. HTTP requests go through the port's routes.
+func toApplication(p Pod, pt port.Port, clients string, routes func(Pod, port.Port) *routev3.RouteConfiguration) chain {
+	scope := p.portScope(pt, clients)
+	call := toPort(p.formatCountedCaller(scope), p.Service, pt)
 	metadata := buildMetadata(map[string]string{chainPortKey: portText(pt.Number)})
 	if scope.isTCP {
 		allowed := restrictLog(connectionStatistics(call), ifAny(unreachedConnection(), ifConnected()))

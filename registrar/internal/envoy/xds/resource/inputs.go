@@ -60,6 +60,9 @@ func (p Pod) DescribeInputs(listener string) Inputs {
 	case forServices[3], forServices[4]:
 		own = []string{p.ServicesName, formatList(p.Addresses), p.UID, formatSet(p.ListedHTTP, portText)}
 	}
+	if p.NamesDir != "" && slices.Contains([]string{InboundListener(p.ID), forServices[3], forServices[4]}, listener) {
+		own = append(own, p.NamesDir)
+	}
 	return formatInputs(append([]string{p.Name, p.Netns, p.Identity.SPIFFE()}, own...)...)
 }
 

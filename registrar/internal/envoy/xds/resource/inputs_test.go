@@ -86,6 +86,7 @@ func listInputPods(t *testing.T) []resource.Pod {
 	}
 	full := newPod("full", "8080 8081 9090=h2 5432=tcp", export(8080, true), export(9090, false), export(5432, true), resourcetest.NewKubeExport(80, 8080, port.HTTP))
 	full.UID, full.ServicesName, full.ListedHTTP, full.Marked, full.Loopback = "uid-1", "pay", []uint16{8080, 9090}, true, []uint16{8081}
+	full.NamesDir = "/run/portolan/netns.names"
 	full.DryRun = resourcetest.ParseRule(t, "8080=mesh; 8080 GET /admin=none")
 	full.Limits, full.Faults = make(annotation.RateLimits, 1), make(annotation.Faults, 1)
 	unnamed := resourcetest.NewUnnamedPod("unnamed", "account")

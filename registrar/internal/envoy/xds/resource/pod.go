@@ -60,6 +60,8 @@ type Pod struct {
 	UID string
 	// ServicesName is the pod's name in the metrics of ServiceListeners; see annotation.ValidName.
 	ServicesName string
+	// NamesDir has the files of package podnames. If it is empty, inbound calls count only under the caller's identity.
+	NamesDir string
 	// ListedHTTP are the ports that the pod's annotation lists as HTTP, or that have request entries or a rate limit. ServiceListeners
 	// treat every connection to them as HTTP, so that no caller can forge x-forwarded-client-cert by asking for raw TCP.
 	ListedHTTP []uint16

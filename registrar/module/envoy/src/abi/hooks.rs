@@ -6,6 +6,7 @@
 
 use alloc::boxed::Box;
 use alloc::rc::Rc;
+use alloc::vec::Vec;
 use core::ffi::{CStr, c_char, c_void};
 use core::sync::atomic::{AtomicBool, Ordering};
 
@@ -18,7 +19,7 @@ use crate::exchange::{Exchange, Verdict};
 use crate::gate::Gate;
 use crate::link::Link;
 use crate::socket::Socket;
-use crate::{offer, watchdog, worker};
+use crate::{caller, offer, watchdog, worker};
 
 /// Exports hooks by their names without the common prefix. A hook may omit trailing parameters.
 macro_rules! hooks {
@@ -45,6 +46,19 @@ type Unused = *const c_void;
 pub struct Config {
     pub role: Role,
     pub is_http: bool,
+}
+
+/// The configuration of a listener filter.
+struct ListenerConfig {
+    role: Role,
+    /// The directory for `caller::record`, or empty.
+    names: Vec<u8>,
+}
+
+/// The state of a listener filter for one connection. Only a client has a gate.
+struct Acceptor {
+    gate: Option<Gate>,
+    names: Vec<u8>,
 }
 
 /// Returns the configuration with this name. For an unknown name, Envoy rejects the resource.
@@ -121,22 +135,28 @@ hooks! {
     fn network_filter_scheduled(_: Unused, link: &Rc<Link>, event: u64) { link.handle_event(event) }
     fn network_filter_destroy(link: Box<Rc<Link>>) { link.detach() }
 
-    fn listener_filter_config_new(_: Unused, name: Span) -> Option<&'static Config> { find_config(name) }
-    fn listener_filter_new(config: &Config) -> Box<Option<Gate>> { Box::new((config.role == Role::Client).then(Gate::new)) }
-    fn listener_filter_on_accept(envoy: ListenerFilter, gate: &Option<Gate>) -> usize {
-        if gate.is_some() {
+    fn listener_filter_config_new(_: Unused, name: Span, names: Span) -> Option<Box<ListenerConfig>> {
+        find_config(name).map(|config| Box::new(ListenerConfig { role: config.role, names: names.get().to_vec() }))
+    }
+    fn listener_filter_config_destroy(_config: Option<Box<ListenerConfig>>) {}
+    fn listener_filter_new(config: &ListenerConfig) -> Box<Acceptor> {
+        Box::new(Acceptor { gate: (config.role == Role::Client).then(Gate::new), names: config.names.clone() })
+    }
+    fn listener_filter_on_accept(envoy: ListenerFilter, acceptor: &Acceptor) -> usize {
+        if acceptor.gate.is_some() {
             return STOP;
         }
         offer::record(envoy);
+        caller::record(envoy, &acceptor.names);
         CONTINUE
     }
-    fn listener_filter_get_max_read_bytes(envoy: ListenerFilter, gate: &Option<Gate>) -> usize {
-        gate.as_ref().map_or(0, |gate| gate.request_bytes(envoy))
+    fn listener_filter_get_max_read_bytes(envoy: ListenerFilter, acceptor: &Acceptor) -> usize {
+        acceptor.gate.as_ref().map_or(0, |gate| gate.request_bytes(envoy))
     }
-    fn listener_filter_on_data(envoy: ListenerFilter, gate: &Option<Gate>) -> usize {
-        if gate.as_ref().is_none_or(|gate| gate.admit(envoy)) { CONTINUE } else { STOP }
+    fn listener_filter_on_data(envoy: ListenerFilter, acceptor: &Acceptor) -> usize {
+        if acceptor.gate.as_ref().is_none_or(|gate| gate.admit(envoy)) { CONTINUE } else { STOP }
     }
-    fn listener_filter_destroy(_gate: Box<Option<Gate>>) {}
+    fn listener_filter_destroy(_acceptor: Box<Acceptor>) {}
 
     fn http_filter_config_new(_: Unused, name: Span) -> Option<&'static Config> { find_config(name) }
     fn http_filter_new(config: &Config, envoy: HttpFilter) -> Box<Rc<Exchange>> { Box::new(Exchange::new(config.role, envoy)) }
@@ -173,8 +193,7 @@ ignored_hooks! {
     network_filter_config_destroy network_filter_config_scheduled network_filter_http_callout_done
     network_filter_above_write_buffer_high_watermark network_filter_below_write_buffer_low_watermark
 
-    listener_filter_config_destroy listener_filter_config_scheduled listener_filter_http_callout_done listener_filter_on_close
-    listener_filter_scheduled
+    listener_filter_config_scheduled listener_filter_http_callout_done listener_filter_on_close listener_filter_scheduled
 
     http_filter_config_destroy http_filter_config_scheduled http_filter_http_callout_done http_filter_http_stream_headers
     http_filter_http_stream_data http_filter_http_stream_trailers http_filter_http_stream_complete http_filter_http_stream_reset

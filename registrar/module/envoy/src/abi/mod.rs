@@ -1,6 +1,7 @@
 //! The part of Envoy 1.40's ABI for dynamic modules, and of the C library, that the module uses.
 
 pub mod envoy;
+pub mod file;
 mod hooks;
 pub mod http;
 pub mod runtime;
