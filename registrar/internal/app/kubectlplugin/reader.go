@@ -34,12 +34,13 @@ type clusterReader struct {
 // read queries the registrars of all nodes. They all know the same services, so only one registrar is asked for
 // them. The choice rotates each round, in case that registrar does not respond.
 func (r *clusterReader) read(ctx context.Context) ([]reading.Reading, error) {
-	if !time.Now().Before(r.relistAt) {
+	isRelisted := !time.Now().Before(r.relistAt)
+	if isRelisted {
 		nodes, err := r.cluster.Nodes(ctx)
 		if err != nil {
 			return nil, err
 		}
-		r.nodes, r.relistAt = nodes, time.Now().Add(relistInterval)
+		r.nodes = nodes
 	}
 	withServices := ""
 	if running := slices.DeleteFunc(slices.Clone(r.nodes), func(n kubectl.Node) bool { return n.Problem != "" }); len(running) > 0 {
@@ -54,6 +55,8 @@ func (r *clusterReader) read(ctx context.Context) ([]reading.Reading, error) {
 	})
 	if len(readings) == 0 || slices.ContainsFunc(readings, func(r reading.Reading) bool { return r.Time.IsZero() }) {
 		r.relistAt = time.Time{} // a registrar may have been replaced
+	} else if isRelisted { // a large cluster's round can take longer than the interval
+		r.relistAt = time.Now().Add(relistInterval)
 	}
 	return readings, nil
 }
