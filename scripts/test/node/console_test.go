@@ -1,6 +1,9 @@
 package node
 
 import (
+	"bytes"
+	"compress/gzip"
+	"encoding/json"
 	"html"
 	"os"
 	"os/exec"
@@ -41,6 +44,29 @@ func TestConsole(t *testing.T) {
 		}
 		awaitPage(t, url+html.UnescapeString(link[1]), `registrar explain default/client payments.aether.internal:`+port+` fails `)
 	}
+	for namespaces, hasCalls := range map[string]bool{"": true, "other,default": true, "other": false} {
+		if calls := readScopedCalls(t, n, namespaces); calls == nil || (len(calls) > 0) != hasCalls {
+			t.Errorf("--namespaces=%s: got the calls %#v", namespaces, calls)
+		}
+	}
+}
+
+// readScopedCalls takes a reading as the kubectl plugin does. The result is nil if Envoy did not respond.
+func readScopedCalls(t *testing.T, n *node.Node, namespaces string) []struct{ Service string } {
+	t.Helper()
+	out, err := exec.CommandContext(t.Context(), n.Binary("registrar"), "console", "--node", "-o", "json", "--gzip", "--namespaces="+namespaces).Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	text, err := gzip.NewReader(bytes.NewReader(out))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var reading struct{ Calls []struct{ Service string } }
+	if err := json.NewDecoder(text).Decode(&reading); err != nil {
+		t.Fatal(err)
+	}
+	return reading.Calls
 }
 
 // awaitPage waits until the text of a console page matches all patterns, and returns its HTML.
