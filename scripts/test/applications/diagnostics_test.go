@@ -93,7 +93,7 @@ func TestServiceDiagnostics(t *testing.T) {
 	s := startDiagnosedShop(t, "--services-port=15009") // with target, no policy keeps a pod out of the mesh
 	s.awaitCommand(t, "status", 0, `\(no service has a mesh hostname\)`, `shop/web \S+ \S+ yes 80=http 2\+1/3, 6379=tcp 2\+1/3`, `shop/client - \S+ attached on`)
 	s.awaitCommand(t, "check", 0,
-		"ok 2 of 4 carried by the mesh",
+		"ok 3 of 4 carried by the mesh",
 		"shop/sticky: not carried by the mesh: it has sessionAffinity",
 		`shop/web: shop/web-3 on \S+ does not use the mesh for Services and gets plaintext calls: it has aether.io/managed=false`)
 	s.checkExplainServices(t)

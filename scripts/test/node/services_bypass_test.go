@@ -63,7 +63,7 @@ func TestConnectionsOlderThanLabel(t *testing.T) {
 		c.CreateService(t, shop, "peers", corev1.ServiceSpec{ClusterIP: corev1.ClusterIPNone, Ports: webPorts()})
 		awaitVerdict(t, c.node, "shop/client wbe:80", 2, "its selector app=wbe matches no running pod")
 		awaitVerdict(t, c.node, "shop/client peers:80", 2, "its selector app=peers matches no running pod")
-		// The registrar does not watch the endpoints of headless Services.
+		// Only the kubectl plugin verifies the selectors of headless Services.
 		if out := awaitRegistrarOutput(t, c.node, "check", 0, "warning: shop/wbe: its selector app=wbe matches no running pod"); strings.Contains(out, "app=peers") {
 			t.Errorf("check reports other selectors too: %s", out)
 		}

@@ -40,7 +40,7 @@ func (c kubeCall) describeAddress(address netip.Addr) explain.KubeEndpoint {
 }
 
 // listNamedPods returns the pods whose addresses the cluster's DNS returns for a name. It asks the API server, because
-// the registrar watches neither hostnames nor the EndpointSlices of headless Services.
+// the registrar does not keep the hostnames of endpoints.
 // isEmpty is set if the Service has no endpoints at all.
 func (c kubeCall) listNamedPods(ctx context.Context, name explain.KubeName) (out []explain.KubeEndpoint, isEmpty bool, err error) {
 	list, err := c.src.Cluster.Client.DiscoveryV1().EndpointSlices(name.Service.Namespace).List(ctx,

@@ -1,8 +1,8 @@
 package wire_test
 
 import (
-	"log/slog"
 	"errors"
+	"log/slog"
 	"maps"
 	"strings"
 	"testing"
@@ -74,7 +74,7 @@ func TestWireServiceCalls(t *testing.T) {
 		m.awaitCallMetrics(`open_connections` + from + `"shop",port="5432",protocol="tcp"} 2`)
 		// The next connection shows when the first two have had their second periodic entry, which must not count.
 		later := client.pingEcho(m, m.portOf(server, 5433).String())
-		m.awaitCallMetrics(`open_connections`+from+`"shop",port="5433",protocol="tcp"} 1`)
+		m.awaitCallMetrics(`open_connections` + from + `"shop",port="5433",protocol="tcp"} 1`)
 		_ = errors.Join(later.Close(), scanning.Close())
 		m.awaitCallMetrics(`open_connections`+from+`"shop",port="5433",protocol="tcp"} 0`, `open_connections`+from+`"shop",port="5432",protocol="tcp"} 2`)
 		_ = errors.Join(open.Close(), silent.Close())
