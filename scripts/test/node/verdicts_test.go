@@ -33,6 +33,7 @@ func TestVerdicts(t *testing.T) {
 	}{
 		{"opaque", verdictScene.hideErrorsInRawTCP},
 		{"gateway", verdictScene.refuseCallsToPodIP},
+		{"proxy", verdictScene.refuseRequestsToPodIP},
 		{"flaky", verdictScene.failSomeCalls},
 		{"two-ports", verdictScene.refuseOnTwoPorts},
 		{"routed", verdictScene.deleteBrokenRoutes},
@@ -91,7 +92,9 @@ func (s verdictScene) awaitEnd(t *testing.T, detail string) {
 func (s verdictScene) hideErrorsInRawTCP(t *testing.T) {
 	pod := s.addPod(t, nil)
 	s.serve(t, pod, func() int { return http.StatusInsufficientStorage })
-	service := s.CreateService(t, shop, s.name, corev1.ServiceSpec{Ports: []corev1.ServicePort{controlplane.Port("tcp-api", 80, 8080)}})
+	raw := controlplane.Port("api", 80, 8080)
+	raw.AppProtocol = new("tcp") // otherwise the advice is to mark the port
+	service := s.CreateService(t, shop, s.name, corev1.ServiceSpec{Ports: []corev1.ServicePort{raw}})
 	service.SetEndpoints(t, pod)
 	s.get(t, service.Address(80), callTimeout/10).awaitFirst(t, "507 ")
 	conn := dialFrom(t, s.client, service.Address(80))
@@ -112,7 +115,7 @@ func (s verdictScene) hideErrorsInRawTCP(t *testing.T) {
 
 // refuseCallsToPodIP makes a gateway return 500 whenever its own call to a pod IP fails.
 func (s verdictScene) refuseCallsToPodIP(t *testing.T) {
-	store := verdictScene{faultScene: &faultScene{cluster: s.cluster, name: "store", client: s.client}}.addPod(t, map[string]string{annotation.KeyAllow: "5432=none"})
+	store := (&faultScene{cluster: s.cluster, name: "store", client: s.client}).addPod(t, map[string]string{annotation.KeyAllow: "5432=none"})
 	gateway := s.addPod(t, nil)
 	nodetest.AwaitCaptured(t, gateway, store)
 	s.serve(t, gateway, func() int {
@@ -132,7 +135,28 @@ func (s verdictScene) refuseCallsToPodIP(t *testing.T) {
 		`failing shop/\S+ → shop/gateway:80 `)
 }
 
-// awaitConsole calls send until the console's first page matches. The console counts no calls before its first reading.
+// refuseRequestsToPodIP is like refuseCallsToPodIP, for HTTP to a pod of a headless Service whose port differs from its target port.
+func (s verdictScene) refuseRequestsToPodIP(t *testing.T) {
+	volume := (&faultScene{cluster: s.cluster, name: "volume", client: s.client}).addBackend(t, map[string]string{annotation.KeyAllow: "8080=none"})
+	s.CreateService(t, shop, "volumes", corev1.ServiceSpec{ClusterIP: corev1.ClusterIPNone, Ports: webPorts()[:1]}).SetEndpoints(t, volume)
+	proxy := s.addPod(t, nil)
+	next := (&faultScene{client: proxy}).get(t, podAddress(volume, 8080), callTimeout)
+	wait.Until(t, "the pod IP refuses a request", func() bool { return strings.HasPrefix(next(), "403") })
+	s.serve(t, proxy, func() int {
+		if next() != "ok" {
+			return http.StatusInternalServerError
+		}
+		return http.StatusOK
+	})
+	call := s.get(t, s.addService(t, s.name, proxy).Address(80), callTimeout/3)
+	call.awaitFirst(t, "500 ")
+	send := func() { call.count(10) }
+	s.awaitOutput(t, send, "explain shop/client proxy:80", `^\d+ of \d+ calls failed: shop/proxy fails, probably because the access rule of shop/volume\S* denies ns/shop/sa/proxy`)
+	s.awaitOutput(t, send, "check", `shop/volume port 8080 has an access rule that refuses ns/shop/sa/proxy.*\n +detail: this is probably why .* to shop/proxy port 80 failed`)
+	s.awaitConsole(t, send, `:8080 not allowed by the access rule [^→]*Probably why 100% of the calls to shop/proxy:80 fail`)
+}
+
+// awaitConsole calls send, and waits until the console's first page matches.
 func (s verdictScene) awaitConsole(t *testing.T, send func(), patterns ...string) {
 	t.Helper()
 	send()

@@ -213,9 +213,7 @@ func (f Facts) describeCarried(t callTarget) (transport Transport, reach, doubt 
 	case len(plain) < len(called):
 		transport, how = Mixed, fmt.Sprintf(", %d of %d endpoints in plaintext and the others with mutual TLS", len(plain), len(called))
 	}
-	reach = finding{step: endpointsStep, namesTarget: t.namesService}.observe("%s reaches %s%s", f.Caller.Pod, t.label, map[Transport]string{
-		MutualTLS: " with mutual TLS", Mixed: " partly in plaintext", Plaintext: " in plaintext",
-	}[transport])
+	reach = finding{step: endpointsStep, namesTarget: t.namesService}.observe("%s reaches %s%s", f.Caller.Pod, t.label, transport.describe())
 	if doubt = f.Kube.findDoubt(called, f.Caller); doubt.result == passed && len(plain) > 0 {
 		how += ": " + plain[0].describePlaintext()
 		reach.hint = changeUnlessIntended + plain[0].describePlaintext()
