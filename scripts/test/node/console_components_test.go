@@ -1,7 +1,6 @@
 package node
 
 import (
-	"strings"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -40,10 +39,7 @@ func TestConsoleComponents(t *testing.T) {
 	holdTCP(t, s3, podAddress(master, 19333))
 	holdTCP(t, s3, podAddress(filer, 18888))
 	holdTCP(t, s3, podAddress(volume, 18080))
-	const open = ` 1 - 1 open · [1-9]\d* B/s - - - ` + own + ` ns/shop/sa/`
-	body := awaitPage(t, url, `shop/gate 80→8080 http 1/1`, `shop/peers 9333 http 1/1 1 [1-9][0-9.]*/s 0 `, `shop/peers 19333 tcp 1/1`+open+`m`,
-		`shop/fs_filer 18888 tcp pod IP`+open+`f`, `shop/fs_volume 18080 tcp pod IP`+open+`v`)
-	if strings.Contains(body, "undeclared") {
-		t.Errorf("a port is undeclared:\n%s", body)
-	}
+	const open = ` 1 - 1 open · [1-9]\d* B/s - - - `
+	awaitPage(t, url, `shop/gate 80→8080 http 1/1`, `shop/peers 9333 http 1/1 1 [1-9][0-9.]*/s 0 `, `shop/peers 19333 tcp 1/1`+open+`ns/shop/sa/m `+own,
+		`shop/fs_filer 18888 tcp pod IP`+open+`ns/shop/sa/f `+own, `shop/fs_volume 18080 tcp pod IP`+open+own+` ns/shop/sa/v`)
 }

@@ -53,7 +53,6 @@ func (c *Console) addBytes(counters *traffic.Counters, list connection.Lister, s
 			return err
 		}
 	}
-	counters.Calls = census.assignPorts(counters.Calls)
 	c.sent.Measure(counters.Calls, census.dialed, start)
 	counters.OpenByPod = []traffic.Call{}
 	for _, flow := range slices.SortedFunc(maps.Keys(census.accepted), traffic.Flow.Compare) {
@@ -70,24 +69,23 @@ func (s *socketCensus) addPod(p model.Pod, list connection.Lister) error {
 	if err != nil {
 		return err
 	}
-	// Envoy's end of each connection is in the pod too. That excludes plaintext, and Envoy's own connections to other pods.
-	captured, ends := map[netip.AddrPort]bool{}, map[[2]netip.AddrPort]bool{}
+	// The other end of a captured connection is in the pod too, at one of Envoy's listeners.
+	listeners := map[netip.AddrPort][]uint16{}
 	for _, c := range all {
-		ends[[2]netip.AddrPort{c.Local, c.Remote}] = true
-		if c.Local.Addr().IsLoopback() {
-			captured[c.Remote] = true
+		if c.Local.Addr().IsLoopback() && c.HasListener {
+			listeners[c.Remote] = append(listeners[c.Remote], c.Local.Port())
 		}
 	}
 	var selected []connection.Open
 	var owners []traffic.Sockets
 	for _, c := range all {
 		switch {
-		case c.Local.Addr().IsLoopback() || c.HasMark(capture.ListTLSMarks()...):
-		case c.HasListener && ends[[2]netip.AddrPort{c.Remote, c.Local}]:
-			flow := traffic.Flow{Service: p.Namespace + "/" + p.Name, Port: strconv.Itoa(int(c.Local.Port()))}
+		case c.Local.Addr().IsLoopback() || c.HasListener || c.HasMark(capture.ListTLSMarks()...):
+		case slices.Contains(p.Addresses, c.Remote.Addr()) && c.Remote.Port() != port.MeshInbound: // Envoy delivers from inside the pod
+			flow := traffic.Flow{Service: p.Namespace + "/" + p.Name, Port: strconv.Itoa(int(c.Remote.Port()))}
 			selected, owners = append(selected, c), append(owners, ensureSockets(s.accepted, flow))
-		case captured[c.Local]:
-			if flow, ok := s.findFlow(p, c.Remote); ok {
+		case listeners[c.Local] != nil && !c.HasMark(capture.ListEnvoyMarks()...):
+			if flow, ok := s.findFlow(p, c.Remote, listeners[c.Local]); ok {
 				selected, owners = append(selected, c), append(owners, ensureSockets(s.dialed, flow))
 			}
 		}
@@ -113,26 +111,28 @@ func ensureSockets(all map[traffic.Flow]traffic.Sockets, flow traffic.Flow) traf
 }
 
 // findFlow returns the key in dialed for a pod's connection to an address, and false if Envoy has no such raw TCP connection.
-func (s *socketCensus) findFlow(p model.Pod, to netip.AddrPort) (traffic.Flow, bool) {
+// listeners are the ports at which Envoy has accepted connections from the same source port.
+func (s *socketCensus) findFlow(p model.Pod, to netip.AddrPort, listeners []uint16) (traffic.Flow, bool) {
 	if _, ok := s.targets[to]; !ok && len(s.open) > 0 {
 		s.targets[to] = s.listTargets(to)
 	}
 	for _, t := range s.targets[to] {
+		if !slices.ContainsFunc(listeners, func(number uint16) bool { return (number == port.ServicesPod) == t.isAccount }) {
+			continue // a headless Service's port can have connections from before it became HTTP
+		}
 		names := []string{p.ReportedName(), p.Services.Name} // an Envoy of v0.6.0 knows no components
 		if t.isHostname {
 			names = []string{p.Service.Name, p.ReportedName()}
 		}
 		for _, name := range names {
 			flow := traffic.Flow{Caller: p.Namespace + "/" + name, Service: t.service, Port: strconv.Itoa(int(to.Port()))}
-			if s.open[flow] > 0 || t.isAccount && s.open[omitPort(flow)] > 0 {
+			if s.open[flow] > 0 {
 				return flow, true
 			}
 		}
 	}
 	return traffic.Flow{}, false
 }
-
-func omitPort(f traffic.Flow) traffic.Flow { return traffic.Flow{Caller: f.Caller, Service: f.Service} }
 
 // listTargets returns the most specific target first.
 func (s *socketCensus) listTargets(to netip.AddrPort) (out []target) {
@@ -151,27 +151,4 @@ func (s *socketCensus) listTargets(to netip.AddrPort) (out []target) {
 		return []target{{service: name, isHostname: true}}
 	}
 	return nil
-}
-
-// assignPorts moves the open connections that Envoy counts without a port to the ports of their sockets.
-func (s *socketCensus) assignPorts(calls []traffic.Call) []traffic.Call {
-	index := map[traffic.Flow]int{}
-	for i, c := range calls {
-		index[c.Flow] = i
-	}
-	for _, flow := range slices.SortedFunc(maps.Keys(s.dialed), traffic.Flow.Compare) {
-		portless, missing := omitPort(flow), len(s.dialed[flow])-s.open[flow]
-		flow.Protocol, portless.Protocol = port.TCP.String(), port.TCP.String()
-		from, ok := index[portless]
-		if !ok || missing <= 0 {
-			continue
-		}
-		if _, ok := index[flow]; !ok {
-			index[flow], calls = len(calls), append(calls, traffic.Call{Flow: flow, Results: map[string]uint64{}})
-		}
-		moved := min(missing, calls[from].Open)
-		calls[from].Open -= moved
-		calls[index[flow]].Open += moved
-	}
-	return slices.DeleteFunc(calls, func(c traffic.Call) bool { return c.Port == "" && c.Open+len(c.Results) == 0 })
 }

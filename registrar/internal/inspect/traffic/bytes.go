@@ -20,7 +20,7 @@ type ByteMeter struct {
 	updated time.Time
 	ports   map[Flow]*meteredPort
 	// advances holds, by caller and service, what closed connections have added before Envoy counts them. The key has no port,
-	// because Envoy may count a call to a pod IP under another port once it has closed.
+	// because Envoy may count a call to a pod IP without its port once it has closed.
 	advances map[Flow][]advance
 }
 
