@@ -67,8 +67,10 @@ func explainUnusedEntry(namespace string, entry annotation.PortSelector, service
 		for _, p := range s.Ports {
 			switch {
 			case !ok || !entry.Matches(name, p.Name, p.Port):
-			case !s.Carried && s.HeadlessSelector == "":
+			case !s.Carried && !s.Headless:
 				why = s.Reason.WithEffect("the mesh does not carry " + name)
+			case p.Protocol == port.TCP.String() && p.Overruled != "":
+				why = model.Problem{Cause: fmt.Sprintf("port %d of %s is %s", p.Port, name, p.Overruled)}
 			case p.Protocol == port.TCP.String():
 				why = model.Problem{Cause: fmt.Sprintf("port %d of %s is marked as raw TCP", p.Port, name), Fix: suggestOverride(entry, name, p.Port)}
 			default:

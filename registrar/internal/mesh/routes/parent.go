@@ -150,7 +150,7 @@ func describeUnusable(reason services.Reason) string {
 	case services.ExternalName:
 		return "has the type ExternalName; use a Service with a ClusterIP"
 	case services.Headless:
-		return "is headless, and can be a backend only of its own routes; use a Service with a ClusterIP"
+		return "is headless, and is not the parent; use a Service with a ClusterIP"
 	case services.OptedOut:
 		return "has opted out of the mesh; remove its label aether.io/services"
 	case services.Global:
