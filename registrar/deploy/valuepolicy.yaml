@@ -1,7 +1,7 @@
-# Rejects invalid values of the switches, rate limits, faults, balancing and failover, which the mesh would ignore. It
-# also rejects "#" in every list, and a key without a value. It accepts every other value that api/annotation accepts, and
-# valuepolicy_test.go compares the two. It also accepts some invalid values, such as a limit for a port that the pod declares
-# as tcp. The registrars report those.
+# Rejects invalid values of the switches, rate limits, faults, balancing and failover, which the mesh would ignore, and
+# malformed lists that would keep a pod from starting. It also rejects "#" in every list, and a key without a value. It accepts
+# every other value that api/annotation accepts, and valuepolicy_test.go compares the two. It also accepts some invalid values,
+# such as a limit for a port that the pod declares as tcp. The registrars report those.
 #
 # Only keys that a request adds or changes are checked, and objects that a controller writes are exempt. An object that
 # already has an invalid value can therefore be updated and deleted, and its pods are created.
@@ -93,6 +93,21 @@ spec:
       variables.changed[1].filter(list, variables.kind == 'Namespace' ? list.key.matches(r'^(rate-limit\.endpoint|component\.rate-limit)\.aether\.io/') :
       variables.kind == 'Service' ? list.key.matches(r'^endpoint\.aether\.io/(load-balancing|slow-start|eject-after|failover)$') :
       list.key.matches(r'^endpoint\.aether\.io/(load-balancing|slow-start|eject-after|rate-limit|fault)$'))
+  # The lists that are separated by commas, each with a pattern for one element in lowercase, and an example.
+  - name: plainLists
+    expression: >-
+      {'capture.aether.io/exclude-outbound-ports': [r'[1-9]\d{0,4}', '25,3306'],
+      'capture.aether.io/exclude-outbound-ip-ranges': [r'(\d+(\.\d+){3}|[\da-f]*:[\da-f:.]+)(\s*/\s*\d+)?', '10.0.0.0/8,fd00::/8'],
+      'endpoint.aether.io/on-demand-ports': [r'[1-9]\d{0,4}(\s*-\s*[1-9]\d{0,4})?', '20,5000-5002'],
+      'endpoint.aether.io/export-to': [r'[a-z\d-]+', 'mesh-b,mesh-c'],
+      'endpoint.aether.io/ports': [r'[^,\s][^,]*', '8080,9090=h2'],
+      'config.aether.io/upstreams': [r'[a-z\d-]+(\.[a-z\d-]+)?', 'orders,payments.shop'],
+      'config.aether.io/http-ports': [r'[^,\s][^,]*', 'web,api:8080']}
+  - name: badPlainLists
+    expression: >-
+      variables.changed[1].filter(list, list.key in variables.plainLists &&
+      variables.listKeys[list.key].contains(variables.kind in ['Namespace', 'Service'] ? variables.kind : 'pod') &&
+      !(list.value.lowerAscii() + ',').matches(r'^(\s*' + variables.plainLists[list.key][0] + r'\s*,)+$'))
   - name: emptyLists
     expression: variables.lists.filter(list, list.value.matches(r'^[ \t\r\n,;]*$'))
   # Each list with its entries, as the lexer in api/annotation returns them: with one space between words, and with none around
@@ -180,6 +195,10 @@ spec:
       ': contains "#", which can hide entries; remove it, and put comments outside the value'
   - expression: variables.emptyLists.size() == 0
     messageExpression: "variables.emptyLists[0].key + ': empty value; remove the key'"
+  - expression: variables.badPlainLists.size() == 0
+    messageExpression: >-
+      variables.badPlainLists[0].key + '=' + strings.quote(variables.badPlainLists[0].value.find(r'(?s)^.{0,80}')) +
+      ': an element is empty or invalid; write it like "' + variables.plainLists[variables.badPlainLists[0].key][1] + '", without extra commas'
   - expression: variables.badEntries.size() == 0
     messageExpression: string(variables.badEntries[0][0])
   - expression: variables.repeatedPorts.size() == 0

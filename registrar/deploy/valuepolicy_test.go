@@ -137,6 +137,7 @@ func (m installation) testValuePolicy(t *testing.T) {
 	t.Run("owners", func(t *testing.T) { p.checkOwners(t, m.server) })
 	t.Run("no value", func(t *testing.T) { checkKeysWithoutValue(t, m.server) })
 	t.Run("same verdicts", p.testSameVerdicts)
+	t.Run("plain lists", p.testPlainLists)
 	t.Run("random edits", p.testRandomEdits)
 	t.Run("corrected command", func(t *testing.T) { p.checkCorrectedCommand(t, m.server) })
 	t.Run("existing objects", p.testExistingObjects)
@@ -398,6 +399,34 @@ func (p valuePolicy) testSameVerdicts(t *testing.T) {
 	for separators, isChecked := range map[int]bool{1024: true, 1025: false, 100_000: false} {
 		if denial, invalid := p.judge(t, annotation.KeyRateLimit, strings.Repeat("a,", separators)); (denial != "") != isChecked || len(invalid) == 0 {
 			t.Errorf("%d separators: the policy says %q, and the parser finds %d errors", separators, denial, len(invalid))
+		}
+	}
+}
+
+// The policy and the parser agree on the lists that are separated by commas. A pod with an invalid one would not start.
+func (p valuePolicy) testPlainLists(t *testing.T) {
+	for key, values := range map[string]struct{ valid, invalid []string }{
+		annotation.KeyExcludePorts:  {[]string{"3306", " 25 ,\n65535\n"}, []string{"0", "025", "25 80", "25;80", "25-30", "mysql", "[25]"}},
+		annotation.KeyOnDemandPorts: {[]string{"20", "20, 5000 - 5002"}, []string{"20-", "1-2-3", "*"}},
+		annotation.KeyExcludeRanges: {[]string{"10.0.0.5", "10.0.0.0 / 8, FD00::/8,::,64:ff9b::1.2.3.4/128"}, []string{"10.0.0", "10.0.0.0/", "db.test", "10.0.0.5:80"}},
+		annotation.KeyUpstreams:     {[]string{"orders", "Stock.Shop, a-1"}, []string{"shop/stock", "stock.shop.svc", "stock:80"}},
+		annotation.KeyExportTo:      {[]string{"none", "Mesh-B, c"}, []string{"mesh_b", "mesh-b mesh-c", "*"}},
+		annotation.KeyPorts:         {[]string{"8080", "None", "8080, 9090 = h2\n"}, nil},
+		annotation.KeyHTTPPorts:     {[]string{"web", "api:8080, *:web,3000"}, nil},
+	} {
+		first := values.valid[0]
+		for i, value := range slices.Concat(values.valid, values.invalid, []string{first + ",", "," + first, first + ", ," + first, " "}) {
+			kind := "Deployment"
+			_, err := annotation.Parse(annotations{key: value})
+			isParsed := err == nil
+			if key == annotation.KeyHTTPPorts {
+				_, invalid := annotation.ParseHTTPPorts(value)
+				kind, isParsed = "Namespace", len(invalid) == 0
+			}
+			denial := p.create(t, newObject(t, kind, "annotations", key, value))
+			if isValid := i < len(values.valid); isParsed != isValid || (denial == "") != isValid || !isValid && !strings.Contains(denial, "write it like") {
+				t.Errorf("%s=%q, which is valid: %t\nthe policy says %q\nthe parser accepts it: %t", key, value, isValid, denial, isParsed)
+			}
 		}
 	}
 }
