@@ -22,12 +22,12 @@ func buildStatusCluster(t *testing.T, nodes string) string {
 	doc := status.Document{
 		Node: "node1", Version: "v2", Ready: true, DNS: status.DNS{Connected: true}, Services: make([]status.Service, 3),
 		Envoy:        []status.Envoy{{Agent: "envoy 1.41.0"}, {Agent: "envoy 1.40.0"}, {Agent: "envoy 1.40.0"}, {Agent: "envoy 1.2.3", Other: true}},
-		Attachments:  []status.Attachment{{Pod: "a-1"}, {Pod: "a-1"}, {Pod: "b-1", Problems: make([]status.Problem, 2)}},
+		Attachments:  []status.Attachment{{Pod: "a-1", State: status.Attached}, {Pod: "a-1", State: status.Attached}, {Pod: "b-1", State: status.Attached, Problems: make([]status.Problem, 2)}},
 		Outside:      []status.OutsidePod{{Pod: "c-1"}},
 		KubeServices: []status.KubeService{{Carried: true}, {}},
 	}
 	unready := status.Document{
-		Version: "v1", Missing: "no Envoy", NACKs: make([]status.NACK, 1), Attachments: make([]status.Attachment, 1), Services: make([]status.Service, 2),
+		Version: "v1", Missing: "no Envoy", NACKs: make([]status.NACK, 1), Attachments: []status.Attachment{{State: status.Attached}}, Services: make([]status.Service, 2),
 	}
 	first, firstErr := json.Marshal(doc.Summarize())
 	second, err := json.Marshal(unready.Summarize())

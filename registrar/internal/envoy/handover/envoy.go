@@ -82,8 +82,5 @@ func describeUse(name string, count int) model.EnvoyUse {
 	if attachment, port, ok := stats.ParseAppCluster(name); ok {
 		return model.EnvoyUse{Attachment: attachment, Port: port, Count: count}
 	}
-	if service, port, ok := stats.ParseEjectionCluster(name); ok {
-		name = service.String() + ":" + port
-	}
-	return model.EnvoyUse{Called: name, Count: count}
+	return model.EnvoyUse{Called: resource.DescribeCluster(name), Count: count}
 }

@@ -3,6 +3,8 @@ package status
 import (
 	"fmt"
 	"io"
+	"net/netip"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -36,6 +38,14 @@ type Envoy struct {
 	Left     []model.EnvoyUse `json:"left,omitempty"`
 }
 
+// formatName returns the name that OldEnvoy.Name would have, because all Envoys of a node have the same Node.
+func (e Envoy) formatName() string {
+	if e.Admin == "" {
+		return e.Node
+	}
+	return strings.TrimSuffix(path.Base(e.Admin), ".sock")
+}
+
 // printEnvoys prints a line for each stream.
 func (doc Document) printEnvoys(t io.Writer) {
 	if !slices.ContainsFunc(doc.Envoy, func(e Envoy) bool { return !e.Other }) {
@@ -46,7 +56,7 @@ func (doc Document) printEnvoys(t io.Writer) {
 		if e.Other {
 			who = "not this node's Envoy:"
 		}
-		printParagraph(t, fmt.Sprintf("%s %s (%s): %s stream since %s, %d pending", who, e.Node, e.Agent, e.Stream, e.Since.Format(time.RFC3339), e.Pending))
+		printParagraph(t, fmt.Sprintf("%s %s (%s): %s stream since %s, %d pending", who, e.formatName(), e.Agent, e.Stream, e.Since.Format(time.RFC3339), e.Pending))
 		switch {
 		case e.Draining:
 			printParagraph(t, "  another Envoy has replaced it; "+doc.describeUses(e.Left))
@@ -66,18 +76,33 @@ func (doc Document) describeUses(left []model.EnvoyUse) string {
 	if len(left) == 0 {
 		return "no request or raw TCP connection is left"
 	}
-	parts := make([]string, 0, len(left))
+	var parts []string
+	counts := map[string]int{}
 	for _, u := range left {
-		what := "calls to " + u.Called
-		if u.Attachment != "" {
-			what = "port " + u.Port + " of " + u.Attachment
-			for _, a := range doc.Attachments {
-				if a.Attachment == u.Attachment {
-					what = "port " + u.Port + " of " + a.Namespace + "/" + a.Pod
-				}
-			}
+		target := doc.nameTarget(u)
+		if counts[target] == 0 {
+			parts = append(parts, target)
 		}
-		parts = append(parts, fmt.Sprintf("%d %s", u.Count, what))
+		counts[target] += u.Count
+	}
+	for i, target := range parts {
+		parts[i] = text.FormatCount(counts[target], "call") + " to " + target
 	}
 	return "requests and raw TCP connections left: " + strings.Join(parts, ", ")
+}
+
+// nameTarget replaces an attachment with its pod, and a ClusterIP with its Service.
+func (doc Document) nameTarget(u model.EnvoyUse) string {
+	if u.Attachment != "" {
+		if i := slices.IndexFunc(doc.Attachments, func(a Attachment) bool { return a.Attachment == u.Attachment }); i >= 0 {
+			return "port " + u.Port + " of " + doc.Attachments[i].Namespace + "/" + doc.Attachments[i].Pod
+		}
+		return "port " + u.Port + " of " + u.Attachment
+	}
+	if at, err := netip.ParseAddrPort(u.Called); err == nil {
+		if i := slices.IndexFunc(doc.KubeServices, func(s KubeService) bool { return slices.Contains(s.ClusterIPs, at.Addr()) }); i >= 0 {
+			return fmt.Sprint(doc.KubeServices[i].Service, ":", at.Port())
+		}
+	}
+	return u.Called
 }

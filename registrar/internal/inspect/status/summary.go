@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/text"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
 // NodeState says whether a node's registrar can add pods to the mesh.
@@ -70,7 +71,10 @@ func (doc Document) count() Counts {
 	c := Counts{Services: len(doc.Services)}
 	pods, withProblems := map[string]bool{}, map[string]bool{} // a pod has an attachment for each of its networks
 	for _, a := range doc.Attachments {
-		pods[a.Namespace+"/"+a.Pod] = true
+		// A pod also has an attachment while it waits to join, and after it has lost the label.
+		if a.State == Attached && (!a.Unnamed || a.KubeServices == string(model.ServicesOn)) {
+			pods[a.Namespace+"/"+a.Pod] = true
+		}
 		if len(a.Problems) > 0 || !a.Access.Problem.IsZero() {
 			withProblems[a.Namespace+"/"+a.Pod] = true
 		}
