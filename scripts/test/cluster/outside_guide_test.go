@@ -46,7 +46,7 @@ const (
 const uncommonServices = `
 {apiVersion: v1, kind: Service, metadata: {name: members}, spec: {clusterIP: None, selector: {app: inventory}}}
 ---
-{apiVersion: v1, kind: Service, metadata: {name: machine}, spec: {ports: [{name: t, port: 80}, {name: u, port: 7, protocol: UDP}]}}
+{apiVersion: v1, kind: Service, metadata: {name: machine}, spec: {ports: [{name: t, port: 80}, {name: u, port: 69, protocol: UDP}]}}
 ---
 {apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: machine, labels: {kubernetes.io/service-name: machine}},
   addressType: IPv4, ports: [{name: t, port: 8080}, {name: u, port: 7007, protocol: UDP}], endpoints: [{addresses: [192.0.2.40]}]}
@@ -112,7 +112,7 @@ func startOutsideScenario(t *testing.T) *outsideScenario {
 	for _, address := range []string{"192.0.2.7:9000", "192.0.2.10:443", "192.0.2.20:5432", "192.0.2.30:80", "192.0.2.30:53", "192.0.2.40:8080"} {
 		s.serveOutside(t, address)
 	}
-	echoDatagrams(t, "192.0.2.40:7007")
+	serveTFTP(t, "192.0.2.40:7007")
 	if err := s.lab.Run(t.Context(), "make", "--no-print-directory", "-C", s.lab.Root, "lab-tutorial-images"); err != nil {
 		t.Fatal(err)
 	}
@@ -169,21 +169,24 @@ func (s *outsideScenario) serveOutside(t *testing.T, address string) {
 	t.Cleanup(func() { _ = server.Close() })
 }
 
-// echoDatagrams returns each UDP datagram to its sender until the test ends.
-func echoDatagrams(t *testing.T, address string) {
+// serveTFTP answers each read request with an empty file until the test ends. TFTP is the UDP protocol that curl speaks.
+func serveTFTP(t *testing.T, address string) {
 	t.Helper()
 	conn, err := new(net.ListenConfig).ListenPacket(t.Context(), "udp", address)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = conn.Close() })
+	const readRequest, firstBlock = "\x00\x01", "\x00\x03\x00\x01"
 	go func() {
-		for buffer := make([]byte, 64); ; {
+		for buffer := make([]byte, 512); ; {
 			n, sender, err := conn.ReadFrom(buffer)
 			if err != nil {
 				return
 			}
-			_, _ = conn.WriteTo(buffer[:n], sender)
+			if strings.HasPrefix(string(buffer[:n]), readRequest) {
+				_, _ = conn.WriteTo([]byte(firstBlock), sender)
+			}
 		}
 	}()
 }
@@ -237,10 +240,8 @@ func (s *outsideScenario) wantAllowedCalls(t *testing.T) {
 // wantUncommonCalls calls the API server, a headless Service, and a Service without pods over TCP and UDP.
 func (s *outsideScenario) wantUncommonCalls(t *testing.T) {
 	t.Helper()
-	s.wantCalls(t, s.payments, "http://members.legacy:8080/ http://machine.legacy/")
-	s.kubectl(t, "-n", "shop", "exec", s.payments.Name, "--", "sh", "-ec", `
-		curl -ksS --max-time 3 -o /dev/null https://kubernetes.default/livez
-		{ echo datagram; sleep 1; } | nc -u -w 2 machine.legacy 7 | grep datagram`)
+	s.wantCalls(t, s.payments, "http://members.legacy:8080/ http://machine.legacy/ tftp://machine.legacy/file")
+	s.kubectl(t, "-n", "shop", "exec", s.payments.Name, "--", "curl", "-ksS", "--max-time", "3", "https://kubernetes.default/livez")
 }
 
 // isBlocked reports whether the result of tryCalls is a refused or dropped connection.
