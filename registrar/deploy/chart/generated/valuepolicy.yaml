@@ -78,7 +78,8 @@ spec:
   # YAML can fold a whole list into the line of its first comment. The policy for access rules checks those of a Namespace.
   - name: commented
     expression: >-
-      variables.changed[1].filter(list, list.value.contains('#') && !(variables.kind == 'Namespace' && list.key.contains('inbound.')) &&
+      variables.changed[1].filter(list, list.value.contains('#') &&
+      !(variables.kind == 'Namespace' && list.key.matches(r'inbound\.|^component\.(allow|dry-run)\.')) &&
       variables.listKeys[?list.key].or(variables.listKeys[?(list.key.split('/')[0] + '/')]).orValue('')
       .contains(variables.kind in ['Namespace', 'Service'] ? variables.kind : 'pod'))
   # Client-side apply drops a key without a value, so that a pod would lose its access rule, or get its Namespace's exports.
