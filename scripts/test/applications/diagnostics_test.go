@@ -56,7 +56,8 @@ func startDiagnosedShop(t *testing.T, flags ...string) *diagnosedShop {
 	for name, spec := range map[string]corev1.ServiceSpec{
 		"secure": {Ports: ports},
 		"sticky": {Ports: ports, SessionAffinity: corev1.ServiceAffinityClientIP},
-		"peers":  {Ports: ports, ClusterIP: corev1.ClusterIPNone},
+		// Its ports are unmarked, so that the calls to pod IPs are raw TCP.
+		"peers": {Ports: []corev1.ServicePort{controlplane.Port("peer", 80, 8080), ports[1]}, ClusterIP: corev1.ClusterIPNone},
 	} {
 		s.CreateService(t, "shop", name, spec).SetEndpoints(t, s.pods[:2]...)
 	}

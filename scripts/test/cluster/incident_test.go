@@ -103,14 +103,15 @@ func judgeIncidentExplain(out string) error {
 	)
 }
 
-// judgeIncidentCheck checks that the refusal is the headline and the first row, and that the fault is the only other row.
+// judgeIncidentCheck checks that the refusal is the headline and the first row, followed by the fault and the canary's errors.
 func judgeIncidentCheck(out string) error {
 	const refusal = `warning: incident/catalog port 80→8080 .*refuses ns/incident/sa/web-v2 \(\d+ of \d+ calls refused\)`
 	return errors.Join(
-		wantMatches(out, 1, `\A`+refusal+`, and 1 more finding\n\ncallers +`+refusal+`\n`+
+		wantMatches(out, 1, `\A`+refusal+`, and 2 more findings\n\ncallers +`+refusal+`\n`+
 			` +detail: .*probably .*\d+ calls to incident/web-v2 port 80 failed.*\n +fix: .*`+admitCommand+`\n`+
-			`faults +warning: incident/catalog port 80→8080 has an injected fault.*\n +detail: .*delay=200ms`),
-		wantMatches(out, 2, `(?m)^\S.* (FAILED|warning|note): `),
+			`faults +warning: incident/catalog port 80→8080 has an injected fault.*\n +detail: .*delay=200ms.*\n +fix: .*\n`+
+			`calls +warning: incident/web-v2 port 80: the application returned an error .*\n +detail: .*probably because .* incident/catalog port 80`),
+		wantMatches(out, 3, `(?m)^\S.* (FAILED|warning|note): `),
 		wantMatches(out, 0, `node\d|votes`),
 	)
 }
@@ -138,8 +139,9 @@ func judgeIncidentConsole(body string) error {
 	text := page.ExtractText(body)
 	if err := errors.Join(
 		wantMatches(strings.Join(rows, "\n"), 1, `\Arefused incident/web-v2 → incident/catalog:80 .*Probably .* incident/web-v2:80 fail.*\n`+
-			`fault incident/catalog:80 .*200ms.*\nnote incident/client → incident/votes:80 .*\z`),
-		wantMatches(text, 1, `Needs attention 2 `),
+			`fault incident/catalog:80 .*200ms.*\nfailing incident/client → incident/web-v2:80 .*Probably because of incident/catalog:80 .*\n`+
+			`note incident/client → incident/votes:80 .*\z`),
+		wantMatches(text, 1, `Needs attention 3 `),
 		wantMatches(text, 1, `Who calls which port .* catalog injected fault on 80 `),
 	); err != nil {
 		return fmt.Errorf("%w\nin:\n%s", err, text)

@@ -82,8 +82,8 @@ func TestTap(t *testing.T) {
 		_ = c.inPod(t.Context(), web, "grpc", "-method=/shop.Payments/Refund", "payments:9090").Run()
 	}
 	for tap, pattern := range map[*programtest.Program]string{
-		paths:   `in tap-shop/default -> payments-\w+:8080 GET /status/500 500`,
-		methods: `in tap-shop/default -> payments-\w+:9090 gRPC /shop.Payments/Refund Unimplemented`,
+		paths:   `in tap-shop/web -> payments-\w+:8080 GET /status/500 500`,
+		methods: `in tap-shop/web -> payments-\w+:9090 gRPC /shop.Payments/Refund Unimplemented`,
 	} {
 		wait.Output(t, waitTimeout, func() string { call(); return tap.Log() }, pattern)
 	}

@@ -54,7 +54,7 @@ func awaitReport(t *testing.T, c *clusterpair.Cluster, command string, succeeds 
 func (w diagnosedWorld) checkUnexported(t *testing.T) {
 	const obstacle = "port 5432 cannot fail over to mesh-a, because mesh-a does not offer port 5432 of payments.shop.svc"
 	awaitReport(t, w.B, "check", true, "failover warning: shop/payments: "+obstacle, "!port 80 cannot")
-	awaitReport(t, w.B, "explain web payments:5432", true, "the call works, but its failover to mesh-a is unusable", obstacle)
+	awaitReport(t, w.B, "explain web payments:5432", true, "the connection opens, but its failover to mesh-a is unusable", obstacle)
 	awaitReport(t, w.B, "explain --verbose web payments:80", true, "in the mesh mesh-a, on standby", w.A.Ingress()+": connected", peerRules)
 	awaitReport(t, w.B, "status", true, "port 80: failover to mesh-a (standby)", "port 5432: failover to mesh-a (ineffective)")
 	w.A.Export(t, federationv1alpha1.Export{Service: "payments.shop.svc"}, federationv1alpha1.Export{Service: "missing.shop.svc"})

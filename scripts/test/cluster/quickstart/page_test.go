@@ -69,8 +69,8 @@ func (d *document) wantFinished(t *testing.T) {
 	}
 }
 
-// varyingPattern matches what differs between runs: the suffix of a Deployment's pod, a UUID, a number or a time.
-var varyingPattern = regexp.MustCompile(`-[b-df-hj-np-tv-z2-9]{6,10}-[b-df-hj-np-tv-z2-9]{5}\b|\b[0-9a-f]{8}-[0-9a-f-]{27}\b|<?\b\d(?:T?[\d.:])*`)
+// varyingPattern matches what differs between runs: the suffix of a Deployment's pod, a UUID, a number such as 1.2k, or a time.
+var varyingPattern = regexp.MustCompile(`-[b-df-hj-np-tv-z2-9]{6,10}-[b-df-hj-np-tv-z2-9]{5}\b|\b[0-9a-f]{8}-[0-9a-f-]{27}\b|<?\b\d(?:T?[\d.:])*(?:k\b)?`)
 
 func normalizeLine(line string) string {
 	return strings.Join(strings.Fields(varyingPattern.ReplaceAllString(line, "#")), " ")

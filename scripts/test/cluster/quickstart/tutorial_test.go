@@ -146,7 +146,7 @@ func (r reader) findSlowService(t *testing.T, tutorial *document) {
 	const heading = "## Find a slow service"
 	r.runStep(t, tutorial.take(t, heading))
 	table := r.runStep(t, tutorial.take(t, heading))
-	wantPatterns(t, table, `OPEN\npayments-v2 +80→8080 `)
+	wantPatterns(t, table, `OPEN +BYTES/s\npayments-v2 +80→8080 `)
 	for service, wantSlow := range map[string]bool{"payments-v2": true, "web": false, "payments": false} {
 		row := regexp.MustCompile(`\n` + service + ` +80→8080(?: +\S+){5} +([0-9.]+)`).FindStringSubmatch(table)
 		if row == nil {

@@ -430,7 +430,7 @@ func TestNamesAreText(t *testing.T) {
 		}
 	}
 	b.openPage("/service?name=" + escaped)
-	if got := evaluate[string](b, `document.querySelector("#requests td.prose").textContent`); got != name {
+	if got := evaluate[string](b, `document.querySelector("#requests span.name").textContent`); got != name {
 		t.Errorf("the route is %q, want %q", got, name)
 	}
 }
