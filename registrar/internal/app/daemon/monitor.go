@@ -5,7 +5,6 @@ import (
 	"errors"
 	"net/netip"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/pod/podnet"
@@ -15,9 +14,6 @@ import (
 // Envoy shares the node's network namespace with the registrar, but only the ingress dials from it. All other
 // calls leave from the network namespaces of pods.
 func (d *daemon) monitorConnections(ctx context.Context) {
-	var departures sync.WaitGroup
-	defer departures.Wait()
-	departures.Go(func() { d.closeDepartedCalls(ctx) })
 	log := d.componentLogger("connections")
 	if d.kernel.LacksReset {
 		log.Warn("node failure detection will be delayed", "error", d.kernel.noReset)
