@@ -9,6 +9,7 @@ import (
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/resource"
 	"github.com/portolan-mesh/portolan/registrar/internal/fairshare"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
@@ -111,12 +112,23 @@ func (p *Publisher) ListDepartures() (addresses []netip.Addr, isUrgent bool) {
 		return nil, false
 	}
 	for _, d := range p.engine.ListDepartures() {
+		if p.destinations.lacksDeparture(d) { // a client would reconnect to the listener for HTTP, and keep that connection
+			continue
+		}
 		addresses = append(addresses, d.Address)
 		isUrgent = isUrgent || d.IsReused || slices.ContainsFunc(d.Ports, func(number uint16) bool {
 			return p.clusters.isNeeded(resource.KubeClusterName(port.ClassHTTP, netip.AddrPortFrom(d.Address, number)))
 		})
 	}
 	return addresses, isUrgent
+}
+
+// lacksDeparture reports whether the kernel may still capture one of a departed pod's ports as HTTP.
+func (d *destinationState) lacksDeparture(departure services.Departure) bool {
+	return d.used && (!d.complete || slices.ContainsFunc(departure.Ports, func(number uint16) bool {
+		_, isPending := d.pending[netip.AddrPortFrom(departure.Address, number)]
+		return isPending
+	}))
 }
 
 // EndDepartures lets the next pods at these addresses have HTTP ports.

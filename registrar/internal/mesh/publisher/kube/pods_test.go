@@ -65,3 +65,22 @@ func TestPodClustersHaveShares(t *testing.T) {
 	p.OnDemand(cache.Demand{Dropped: called[1:2]})
 	check(model.ToServiceHTTP, 0)
 }
+
+// A client reconnects as soon as it is reset. While the kernel still captures the port as HTTP, Envoy would accept that connection,
+// and nothing would close it again.
+func TestDepartureWaitsForDestinationMap(t *testing.T) {
+	t.Parallel()
+	kernel := memoryDestinations{}
+	p := newSynced(t, kernel)
+	p.cache.Release()
+	at := addHeadless(t, p, "shop", 1, 1)[0]
+	p.writeDestinations(t.Context())
+	p.OnRegistry(registry.Event{Kind: registry.Delete, UID: at.Addr().String()})
+	if got, _ := p.ListDepartures(); len(got) > 0 || kernel[at] != model.ToServiceHTTP {
+		t.Errorf("before the write: departures %v, destinations %v", got, kernel)
+	}
+	p.writeDestinations(t.Context())
+	if got, _ := p.ListDepartures(); len(got) != 1 || kernel[at] != model.NotCaptured {
+		t.Errorf("after the write: departures %v, destinations %v", got, kernel)
+	}
+}
