@@ -90,7 +90,7 @@ func (t callTarget) suggestFix(e Evidence, failure outcome.Failure) (advice stri
 		return addFinalRule, false
 	case failure == outcome.InvalidRoute && t.isRouted:
 		return "run `kubectl portolan check`, which names the rule and its fix", false
-	case t.isLasting(e, failure):
+	case t.isLasting(e, failure), e.Change == "" && failure.IsFromApplication(): // a new call would not tell the pods apart
 		return t.fixes.choose(failure), false
 	}
 	return t.describeChange(e) + ", so " + repeatCall, true
@@ -138,7 +138,7 @@ func (f Facts) judgeWithoutCalls(t callTarget) finding {
 		basis += " and a test connection"
 	}
 	if t.flows.onlyTCP {
-		basis += "; connections to a pod IP count only once they close"
+		basis += "; an open connection to a pod IP counts only after a few seconds"
 	}
 	return s.remark("no recent call was seen, so this result is based on " + basis).observe("no recent call was seen").
 		suggest("to confirm the result, make the call and run explain again")
@@ -157,17 +157,20 @@ func (t callTarget) findLastingFailure(e Evidence) (most outcome.Failure, count 
 
 func (t callTarget) isLasting(e Evidence, failure outcome.Failure) bool {
 	// A Kubernetes Service passes raw TCP, so NotHTTP belongs to the mesh service with the same name.
-	return e.Change == "" && !t.direct &&
+	return e.Change == "" && !t.countsOtherPods() &&
 		(failure == outcome.InjectedFault && t.blameFault(failure) != "" ||
 			failure.IsFromApplication() || failure.IsRejection() || failure == outcome.ProtocolError || failure == outcome.NotHTTP && t.fixes.notHTTP != "")
 }
+
+// countsOtherPods reports whether the evidence includes calls to pods that this call cannot reach.
+func (t callTarget) countsOtherPods() bool { return t.direct && !t.coversAllPods }
 
 // describeChange says why failed calls do not prove that the next call fails.
 func (t callTarget) describeChange(e Evidence) string {
 	switch {
 	case e.Change != "":
 		return e.Change
-	case t.direct:
+	case t.countsOtherPods():
 		return "the count includes calls to other pods"
 	case e.findMostFrequent() == outcome.InjectedFault:
 		return "no pod aborts the caller's requests now"

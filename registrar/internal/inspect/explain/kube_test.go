@@ -10,6 +10,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
 	"github.com/portolan-mesh/portolan/registrar/internal/portpair"
+	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
 )
 
 // newServiceFacts returns the facts of a working call to port 80 of a Kubernetes Service with three pods.
@@ -161,6 +162,22 @@ func TestAddressVerdicts(t *testing.T) {
 			f.Kube.Endpoints[0] = explain.KubeEndpoint{Target: f.Kube.Endpoints[0].Target, Plaintext: true}
 		}, "unknown [plaintext] the call from shop/client to port 8080 of 10.1.0.2 bypasses the mesh", "10.1.0.2 does not belong to a pod that uses the mesh for Services"},
 	})
+}
+
+// The errors at a headless Service's HTTP port are its application's. For one of its pods, they may be another pod's.
+func TestHeadlessErrors(t *testing.T) {
+	t.Parallel()
+	for want, edit := range map[string]func(*explain.Facts){"fails": keepFacts, "unknown": callAddress} {
+		f := newServiceFacts(t, "web:8080")
+		f.Kube.Direct, f.Kube.Service.ClusterIPs, f.Kube.Service.Protocol = true, nil, ""
+		for i := range f.Kube.Endpoints {
+			f.Kube.Endpoints[i].Headless = &explain.PodPort{Service: "shop/web", Protocol: "http"}
+		}
+		withCalls(9, 9, outcome.ServerError, edit)(&f)
+		if a := explain.Explain(f); !strings.HasPrefix(summarize(a), want) || !strings.HasPrefix(a.Advice, "check the application") {
+			t.Errorf("want %q and advice to check the application, got %q after\n%s", want, a.Advice, summarize(a))
+		}
+	}
 }
 
 // Only a pod's own node is believed about whether it listens, and it is asked in a form that needs no search domain.

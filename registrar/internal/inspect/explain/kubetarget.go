@@ -37,6 +37,7 @@ func newKubeTarget(f Facts) callTarget {
 	t.description, t.label, t.namesService = k.describePort(number)
 	if f.Caller.Services && (len(k.Endpoints) > 0 || f.Routing != nil || f.GetFailover() != nil) { // a route's parent needs no endpoints
 		t.flows = k.selectFlows(number)
+		t.coversAllPods = k.Direct && t.namesService && !t.flows.onlyTCP && t.flows.Service == k.Service.Name
 	}
 	if !k.Direct {
 		t.log.service, t.parent = k.Service.Name, newRouteTarget(model.KubeTarget, k.Service.Name)

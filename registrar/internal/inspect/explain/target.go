@@ -47,6 +47,8 @@ type callTarget struct {
 	fixes     fixes
 	// direct is true for a call to a pod's own hostname or IP, which Envoy counts together with calls to other pods.
 	direct bool
+	// coversAllPods is true if a direct call is for any pod of the headless Service under which Envoy counts it.
+	coversAllPods bool
 	// meshOptional is true if a caller or an endpoint outside the mesh makes the call use plaintext rather than fail.
 	meshOptional bool
 	// callerOutside is true if the caller has not joined the mesh for this kind of call.
