@@ -55,7 +55,9 @@ type Observation struct {
 	windows map[string]time.Duration
 	// registrarAge belongs to the youngest registrar, which has lost the earlier rows of its node.
 	registrarAge time.Duration
-	nameservers  []netip.AddrPort
+	// oldest is the time before which calls have expired, or are not selected.
+	oldest      time.Time
+	nameservers []netip.AddrPort
 }
 
 // ListProblems returns the reasons why any workload's calls may be missing from the nodes' reports.
@@ -80,6 +82,7 @@ func Observe(reports []model.OutsideReport, options Options) (Observation, error
 		lastCallers: map[string]string{}, windows: map[string]time.Duration{}, registrarAge: model.OutsideRetention,
 	}
 	all, prefix := outside.Merge(reports), o.Query.Namespace+"/"
+	o.oldest = all.Time.Add(-min(cmp.Or(o.Query.Since, model.OutsideRetention), model.OutsideRetention))
 	selected, err := o.Query.Select(all)
 	if err != nil {
 		return o, err
@@ -137,6 +140,7 @@ func (o Observation) Propose(network kubectl.Network) Proposal {
 		}
 		if allowed, ok := p.listAllowed(g); ok {
 			p.noteWindow(g)
+			p.noteStart(g)
 			p.notePolicies(g, network.Policies)
 			policies = append(policies, allowed.buildPolicies(o.Query.Namespace, g, o.Cilium)...)
 		}
@@ -216,6 +220,14 @@ func (p proposer) noteWindow(g *group) {
 		age = text.FormatCount(int(window/time.Hour), "hour")
 	}
 	p.notes.add("%s: observed without a gap for "+age+", so the policy may block rarer calls", g.caller)
+}
+
+// noteStart warns if the calls of init containers and other startup code are unknown. A policy that blocks them does no harm until
+// the next pod fails to start.
+func (p proposer) noteStart(g *group) {
+	if !slices.ContainsFunc(g.members, func(m member) bool { return !m.missesStart }) {
+		p.notes.add("%s: started before the observed period, so the policy may block calls at startup; restart a pod, and propose again", g.caller)
+	}
 }
 
 // notePolicies warns of other egress policies, because a call passes if any policy allows it.

@@ -366,6 +366,7 @@ func TestWarnings(t *testing.T) {
 		},
 		"web: observed without a gap for 3 hours": func(s *scene) { s.report.Since = now.Add(-3 * time.Hour) },
 		"web: observed without a gap for 1 hour,": func(s *scene) { s.Query.Since = time.Hour },
+		"web: started before the observed period": func(s *scene) { startPod(&s.network.Pods[0], now.Add(-25*time.Hour)) },
 		"NetworkPolicy mine: selects the same pods": func(s *scene) {
 			addPolicy(s, "mine", "web")
 			addPolicy(s, "unrelated", "db")
@@ -377,6 +378,22 @@ func TestWarnings(t *testing.T) {
 		change(s)
 		wantMessages(t, s.propose(t).Warnings, want)
 	}
+}
+
+func startPod(p *corev1.Pod, at time.Time) {
+	p.Status.ContainerStatuses = []corev1.ContainerStatus{{State: corev1.ContainerState{Running: &corev1.ContainerStateRunning{StartedAt: metav1.NewTime(at)}}}}
+}
+
+// One pod that was counted from its start shows the workload's calls at startup.
+func TestObservedStart(t *testing.T) {
+	t.Parallel()
+	s, started := newScene(t), now.Add(-time.Hour)
+	startPod(s.addPod("StatefulSet web", "web", "app=web"), now.Add(-25*time.Hour))
+	startPod(s.addPod("StatefulSet web", "web", "app=web"), started)
+	s.report.Coverage.Pods["shop/web-1"] = model.CountedPod{Caller: "web", Since: started.Add(time.Second / 2)}
+	wantMessages(t, s.propose(t).Warnings)
+	s.report.Coverage.Pods["shop/web-1"] = model.CountedPod{Caller: "web", Since: started.Add(time.Minute)}
+	wantMessages(t, s.propose(t).Warnings, "web: started before the observed period")
 }
 
 // Any node that may lack rows prevents the whole proposal.

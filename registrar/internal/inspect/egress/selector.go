@@ -8,11 +8,13 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/utils/ptr"
 
 	"github.com/portolan-mesh/portolan/api/authority"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/kubectl"
@@ -45,6 +47,8 @@ type member struct {
 	spec *corev1.PodSpec
 	// caller is empty if the member's calls are unknown.
 	caller string
+	// missesStart is set if the rows lack the calls that the pod made when it started.
+	missesStart bool
 }
 
 // group holds the pods that one policy selects.
@@ -100,6 +104,7 @@ func (o Observation) listMembers(network kubectl.Network) (members []member, for
 		if metav1.GetControllerOfNoCopy(p) == nil {
 			m.owner = "Pod " + p.Name
 		}
+		m.missesStart = o.missesStart(p)
 		last := o.lastCallers[p.Name]
 		if p.Status.Phase == corev1.PodSucceeded || p.Status.Phase == corev1.PodFailed {
 			if m.caller = cmp.Or(m.caller, last); m.caller == "" {
@@ -130,6 +135,16 @@ func (o Observation) listMembers(network kubectl.Network) (members []member, for
 		members[i].caller = cmp.Or(m.caller, callerOf[m.owner])
 	}
 	return members, formerNames
+}
+
+// missesStart reports whether a pod's first container started before the period that its rows cover.
+func (o Observation) missesStart(p *corev1.Pod) bool {
+	counted, ok := o.counted[p.Name]
+	return ok && slices.ContainsFunc(slices.Concat(p.Status.InitContainerStatuses, p.Status.ContainerStatuses), func(c corev1.ContainerStatus) bool {
+		started := cmp.Or(ptr.Deref(c.State.Running, corev1.ContainerStateRunning{}).StartedAt, ptr.Deref(c.State.Terminated, corev1.ContainerStateTerminated{}).StartedAt)
+		latest := started.Add(time.Second) // the API rounds down
+		return !started.IsZero() && (latest.Before(counted.Since) || latest.Before(o.oldest))
+	})
 }
 
 // buildSelector returns a selector for the pods of one workload that also matches their successors. It excludes future
