@@ -80,4 +80,5 @@ func TestHeadlessRoutes(t *testing.T) {
 	call(first.IP(), 8080).dialEach(t).await(t, "db-0:8080")
 	open.want(t, "db-0:8080") // the port is raw TCP again, which closes no connection
 	awaitRegistrarOutput(t, c.node, "status", 0, "HTTPRoute shop/db is not accepted .*Service shop/other is not the parent")
+	c.checkStopDuringRetry(t, client, first)
 }

@@ -63,6 +63,8 @@ func TestHeadlessService(t *testing.T) {
 	t.Run("limits and faults", s.checkLimits)
 	t.Run("Services disagree", s.checkDisagreement)
 	t.Run("stopped application", s.checkStoppedApplication)
+	t.Run("graceful stop of a gRPC server", s.checkGracefulGRPC)
+	t.Run("graceful stop of an HTTP/1.1 server", s.checkGracefulHTTP)
 	t.Run("reused IP", s.checkReusedIP)
 	wantAlive(t, older)
 	if got := timeoutCounters(t, s.node); len(got) > 0 {

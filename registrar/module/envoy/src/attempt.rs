@@ -30,6 +30,11 @@ pub fn mark_last(envoy: HttpFilter) -> bool {
     is_due
 }
 
+/// Reports whether an attempt before the last may have reached the application. Only a route's own retries repeat such an attempt.
+pub fn may_have_delivered(envoy: HttpFilter) -> bool {
+    envoy.count_attempts() > 1 && envoy.get_route_number(RETRIES_MARK.0, RETRIES_MARK.1).is_some()
+}
+
 /// Lets a request at the server's Envoy wait for its connection, unless it can be repeated.
 pub fn choose_timeout(envoy: HttpFilter, has_retries: bool) {
     let is_last = envoy.has_header(Headers::Request, HEADER);

@@ -13,7 +13,7 @@ use crate::application::{Application, UNANSWERED_HEADER};
 use crate::link::Link;
 use crate::requests::Reset;
 use crate::upgrade::{Upgrade, is_switching};
-use crate::{attempt, worker};
+use crate::{attempt, stopped, worker};
 
 /// The details of the local replies for a server that has gone during its response. It has refused a stream if its GOAWAY
 /// has excluded it.
@@ -134,6 +134,13 @@ impl Exchange {
         }
         // The router has already closed the server's stream.
         if self.trailers.get() == Trailers::Passing { Verdict::Continue } else { Verdict::Stop }
+    }
+
+    /// Runs before `begin_response`, and reports whether it has ended the exchange instead.
+    pub fn refuse_request(&self, envoy: HttpFilter) -> bool {
+        self.role == Role::Client
+            && !self.response.get().is_local
+            && self.link.as_ref().is_some_and(|link| stopped::refuse_request(envoy, link))
     }
 
     pub fn begin_response(self: &Rc<Self>, envoy: HttpFilter, is_last: bool) {

@@ -29,6 +29,7 @@ mod link;
 mod offer;
 mod requests;
 mod socket;
+mod stopped;
 mod upgrade;
 mod watchdog;
 mod worker;

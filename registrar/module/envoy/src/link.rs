@@ -13,7 +13,7 @@ use crate::abi::envoy::NetworkFilter;
 use crate::abi::runtime::generate_random;
 use crate::offer::{self, Offer};
 use crate::requests::Requests;
-use crate::{alarm, watchdog, worker};
+use crate::{alarm, stopped, watchdog, worker};
 
 /// The scheduled event that closes the connection. Any other event is the alarm's, or the ID of a socket whose timer has expired.
 const CLOSE_EVENT: u64 = u64::MAX;
@@ -168,6 +168,25 @@ impl Link {
     /// Reports whether Envoy has stopped reading from a client. With half-closes, it then notices neither a FIN nor a reset.
     pub fn is_paused(&self) -> bool {
         self.role == Role::Client && !self.is_upgraded.get() && self.envoy.get().is_some_and(|envoy| !envoy.is_reading())
+    }
+
+    /// Notes that the application at the dialed address has stopped.
+    pub fn note_closed(&self) {
+        if let Some(envoy) = self.envoy.get() {
+            stopped::note_closed(envoy);
+        }
+    }
+
+    /// Closes a new HTTP/2 connection to such an address before Envoy sends its settings, and reports whether it has.
+    pub fn refuse_connection(&self, length: usize) -> bool {
+        let is_first = self.role == Role::Client && self.is_http && length > 0 && self.received.get() == Some(0);
+        let Some(envoy) = self.envoy.get().filter(|_| is_first) else { return false };
+        self.requests.detect_version(envoy);
+        let is_refused = self.requests.is_multiplexed() && stopped::is_closed(envoy);
+        if is_refused {
+            envoy.close_without_flush();
+        }
+        is_refused
     }
 
     /// Runs before the next filter reads the bytes.

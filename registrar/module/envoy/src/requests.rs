@@ -27,6 +27,10 @@ pub struct Requests {
     early: Table<Exchange>,
     /// The stream that the next write may reset, and why.
     reset: Cell<Option<(u32, Reset)>>,
+    /// Envoy is resetting a stream that no application has seen.
+    is_refusing: Cell<bool>,
+    /// An exchange has ended.
+    is_reused: Cell<bool>,
 }
 
 /// A reason for a reset by which a client would get the wrong result.
@@ -43,6 +47,10 @@ impl Requests {
         self.is_multiplexed.get() == Some(true)
     }
 
+    pub fn is_reused(&self) -> bool {
+        self.is_reused.get()
+    }
+
     pub fn add(&self, exchange: &Rc<Exchange>) {
         if !self.is_multiplexed() {
             self.current.set(Some(exchange.clone()));
@@ -51,6 +59,7 @@ impl Requests {
     }
 
     pub fn remove(&self, exchange: &Rc<Exchange>, stream: Option<u32>) {
+        self.is_reused.set(true);
         if let Some(id) = stream {
             self.early.remove(id.into());
         }
@@ -67,6 +76,13 @@ impl Requests {
 
     pub fn expect_reset(&self, stream: u32, reason: Reset) {
         self.reset.set(Some((stream, reason)));
+    }
+
+    /// Gives the frame that `reset` causes the code REFUSED_STREAM. Envoy ignores the reason that a filter states.
+    pub fn refuse_stream(&self, reset: impl FnOnce()) {
+        self.is_refusing.set(true);
+        reset();
+        self.is_refusing.set(false);
     }
 
     /// Returns the progress of an HTTP/1 connection's request.
@@ -106,7 +122,7 @@ impl Requests {
             return length;
         }
         let (mut answering, reset) = (self.current.take(), self.reset.take());
-        if answering.is_none() && reset.is_none() && self.early.is_empty() {
+        if answering.is_none() && reset.is_none() && !self.is_refusing.get() && self.early.is_empty() {
             return length;
         }
         let mut replacement = None;
@@ -140,6 +156,7 @@ impl Requests {
 
     fn find_replacement(&self, frame: Header, reset: Option<(u32, Reset)>, is_hop: bool) -> Option<Vec<u8>> {
         match (frame, reset) {
+            (Header { kind: RST_STREAM, stream, .. }, _) if self.is_refusing.take() => Some(http2::encode_refusal(stream)),
             (Header { kind: RST_STREAM, .. }, Some((stream, reason))) if stream == frame.stream => Some(match reason {
                 Reset::LostServer { is_request_open } => http2::encode_unavailable(stream, is_request_open),
                 Reset::FullWindow => http2::encode_early_end(stream, is_hop),

@@ -84,8 +84,18 @@ pub fn encode_early_end(stream: u32, has_trailers: bool) -> Vec<u8> {
 
 /// Returns the reset with which a server declines the rest of a request (RFC 9113, section 8.1).
 fn encode_refusal_of_rest(stream: u32) -> impl Iterator<Item = u8> {
-    const NO_ERROR: [u8; 4] = [0; 4];
-    Header { length: NO_ERROR.len(), kind: RST_STREAM, flags: 0, stream }.encode().into_iter().chain(NO_ERROR)
+    const NO_ERROR: u32 = 0;
+    encode_reset(stream, NO_ERROR)
+}
+
+/// Returns the reset of a request that was not processed, and that its client can send again (RFC 9113, section 8.7).
+pub fn encode_refusal(stream: u32) -> Vec<u8> {
+    const REFUSED_STREAM: u32 = 7;
+    encode_reset(stream, REFUSED_STREAM).collect()
+}
+
+fn encode_reset(stream: u32, code: u32) -> impl Iterator<Item = u8> {
+    Header { length: size_of::<u32>(), kind: RST_STREAM, flags: 0, stream }.encode().into_iter().chain(code.to_be_bytes())
 }
 
 /// Moves the ends of a server's responses from their last DATA frames to empty trailers. An HTTP filter can hold trailers back,

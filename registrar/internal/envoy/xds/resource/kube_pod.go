@@ -8,7 +8,8 @@ import (
 
 // buildDrainFilter returns the filter of a pod's cluster that closes the client's connection gracefully once the application has
 // refused a request. A client that balances among pods avoids one only when it loses its connection, and Envoy would keep that open.
-// Streams in progress finish, because a server stops listening before it completes them.
+// Streams in progress finish, because a server stops listening before it completes them. It covers the requests that
+// the module leaves their 503, and an Envoy without the module.
 func buildDrainFilter() *hcmv3.HttpFilter {
 	const name = "drain_client"
 	const script = `function envoy_on_response(response)

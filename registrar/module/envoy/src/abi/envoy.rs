@@ -28,6 +28,7 @@ callbacks! {
     safe fn network_filter_get_connection_id(filter: NetworkFilter) -> u64;
     safe fn network_filter_get_upstream_connection_id(filter: NetworkFilter) -> u64;
     safe fn network_filter_get_upstream_host_hostname(filter: NetworkFilter, name: &mut Span) -> bool;
+    safe fn network_filter_get_local_address(filter: NetworkFilter, address: &mut Span, port: &mut u32) -> bool;
     safe fn network_filter_read_enabled(filter: NetworkFilter) -> bool;
     safe fn network_filter_enable_half_close(filter: NetworkFilter, is_enabled: bool);
     safe fn network_filter_write(filter: NetworkFilter, bytes: Span, is_last: bool);
@@ -162,6 +163,13 @@ impl NetworkFilter {
     pub fn has_upstream_hostname(self) -> bool {
         let mut name = Span::EMPTY;
         network_filter_get_upstream_host_hostname(self, &mut name) && name.length > 0
+    }
+
+    /// Returns the IP address, as text, and the port that a client has dialed.
+    pub fn get_dialed_address(self) -> Option<(Vec<u8>, u32)> {
+        let mut port = 0;
+        let address = copy_result(|address| network_filter_get_local_address(self, address, &mut port))?;
+        Some((address, port))
     }
 
     pub fn is_reading(self) -> bool {

@@ -125,6 +125,9 @@ hooks! {
         }
     }
     fn network_filter_read(_: Unused, link: &Rc<Link>, length: usize, is_last: bool) -> usize {
+        if link.clone().refuse_connection(length) {
+            return STOP;
+        }
         link.handle_input(length, is_last);
         CONTINUE
     }
@@ -171,6 +174,10 @@ hooks! {
         encode_verdict(exchange.continue_request(envoy, true), STOP)
     }
     fn http_filter_response_headers(envoy: HttpFilter, exchange: &Rc<Exchange>, is_last: bool) -> usize {
+        let exchange = exchange.clone();
+        if exchange.refuse_request(envoy) {
+            return STOP;
+        }
         exchange.begin_response(envoy, is_last);
         CONTINUE
     }

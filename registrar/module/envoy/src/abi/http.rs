@@ -23,6 +23,7 @@ callbacks! {
     safe fn http_get_timing_info(filter: HttpFilter, timing: &mut Timing);
     safe fn http_send_response(filter: HttpFilter, status: u32, headers: Option<&c_void>, count: usize, body: Span, details: Span);
     safe fn http_filter_reset_stream(filter: HttpFilter, reason: u32, details: Span);
+    safe fn http_filter_send_go_away_and_close(filter: HttpFilter, is_graceful: bool);
     safe fn http_filter_continue_encoding(filter: HttpFilter);
     safe fn http_filter_scheduler_new(filter: HttpFilter) -> Option<NonNull<c_void>>;
     safe fn http_filter_scheduler_commit(scheduler: NonNull<c_void>, event: u64);
@@ -158,6 +159,11 @@ impl HttpFilter {
     pub fn reset_stream(self, details: &[u8]) {
         const LOCAL_RESET: u32 = 0;
         http_filter_reset_stream(self, LOCAL_RESET, Span::new(details));
+    }
+
+    /// Sends a GOAWAY now. The connection's other streams can still finish.
+    pub fn drain_connection(self) {
+        http_filter_send_go_away_and_close(self, true);
     }
 
     pub fn continue_response(self) {
