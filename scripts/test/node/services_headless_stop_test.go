@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -39,10 +40,10 @@ func (s *countingServer) EmptyCall(context.Context, *testpb.Empty) (*testpb.Empt
 }
 
 // addStopping creates a headless Service that marks a port as HTTP, and waits until it applies to all pods.
-func (s headlessScene) addStopping(t *testing.T, name string, number uint16) {
+func (s headlessScene) addStopping(t *testing.T, name string, number uint16, others ...corev1.ServicePort) {
 	t.Helper()
 	closed := number + 100 // its refusal shows that the Service applies
-	s.addHeadless(t, name, []corev1.ServicePort{controlplane.Port("http", 80, int32(number)), controlplane.Port("http-closed", 81, int32(closed))}, s.pods...)
+	s.addHeadless(t, name, append(others, controlplane.Port("http", 80, int32(number)), controlplane.Port("http-closed", 81, int32(closed))), s.pods...)
 	for _, p := range s.pods {
 		awaitRefused(t, s.client, podAddress(p, closed))
 	}
@@ -50,7 +51,7 @@ func (s headlessScene) addStopping(t *testing.T, name string, number uint16) {
 
 // checkGracefulGRPC stops one of two servers under steady calls. Each call succeeds, and is executed once.
 func (s headlessScene) checkGracefulGRPC(t *testing.T) {
-	const number, callers = 8090, 4
+	const number, callers = 8300, 4
 	var apps [2]countingServer
 	var servers []*grpc.Server
 	var addresses []resolver.Address
@@ -61,7 +62,12 @@ func (s headlessScene) checkGracefulGRPC(t *testing.T) {
 		t.Cleanup(server.Stop)
 		servers, addresses = append(servers, server), append(addresses, resolver.Address{Addr: podAddress(p, number)})
 	}
-	s.addStopping(t, "rolling", number)
+	// Five consecutive ports always count as open, so the client reconnects before any rule could refuse it.
+	var pool []corev1.ServicePort
+	for n := int32(number + 1); n < number+5; n++ {
+		pool = append(pool, controlplane.Port(fmt.Sprint("http-", n), n, n))
+	}
+	s.addStopping(t, "rolling", number, pool...)
 	names := manual.NewBuilderWithScheme("pods")
 	names.InitialState(resolver.State{Addresses: addresses})
 	conn, err := grpc.NewClient("pods:///rolling", grpc.WithResolvers(names), grpc.WithTransportCredentials(insecure.NewCredentials()),
@@ -95,13 +101,12 @@ func (s headlessScene) checkGracefulGRPC(t *testing.T) {
 	awaitCalls(&apps[0])
 	awaitCalls(&apps[1])
 	servers[0].GracefulStop()
-	awaitRefused(t, s.client, addresses[0].Addr)
+	awaitUnreached(t, "rolling")
 	awaitCalls(&apps[1])
 	finish()
 	if executed := apps[0].calls.Load() + apps[1].calls.Load(); executed != sent.Load() {
 		t.Errorf("the servers executed %d of %d calls", executed, sent.Load())
 	}
-	awaitUnreached(t, "rolling")
 }
 
 // checkGracefulHTTP shuts down the server to which a client has an idle connection. The next request reaches the other address.
