@@ -77,6 +77,9 @@ type draft struct {
 	ports       []portDraft
 	// rule is nil if the callers do not fit into a rule.
 	rule access.Rule
+	// isShared is set for a component whose shared name gets a key. That key would open it to the callers of the other components,
+	// so it needs its own key even if nobody has called it.
+	isShared bool
 }
 
 // buildRule sets the rule for the callers that got through.
@@ -105,7 +108,7 @@ func (d *draft) parseRule(entries []string) {
 func (d *draft) addCommand(kubectlFlags []string) {
 	hasPassed := slices.ContainsFunc(d.ports, func(p portDraft) bool { return len(p.passed) > 0 })
 	switch {
-	case d.rule == nil || !hasPassed && !hasCallers(d.rule):
+	case d.rule == nil || !hasPassed && !hasCallers(d.rule) && !d.isShared:
 		return
 	case !authority.ValidLabel(d.Namespace) || !annotation.ValidName(d.Service):
 		d.addProblem("%.100q cannot be part of a Namespace's key; write %s on the pods", d.service.String(), annotation.KeyAllow)

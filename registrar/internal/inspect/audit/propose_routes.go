@@ -41,14 +41,22 @@ func (r Report) addBackends(s Selection) func(model.ServiceKey) bool {
 }
 
 // SelectProposals returns the proposals for the selected services, for the backends and mirrors of their routes, and for the
-// names that they share with other components.
+// names that they share with other components. The key for a shared name comes with the keys of all its components.
 func (r Report) SelectProposals(proposals []Proposal, s Selection) []Proposal {
 	isWanted := r.addBackends(s)
-	return slices.DeleteFunc(proposals, func(p Proposal) bool {
-		return !slices.ContainsFunc(append(slices.Clip(p.Components), p.Service), func(name string) bool {
-			return isWanted(model.ServiceKey{Namespace: p.Namespace, Name: name})
-		})
-	})
+	selected := map[model.ServiceKey]bool{}
+	for _, p := range proposals {
+		var group []model.ServiceKey
+		for _, name := range append(slices.Clip(p.Components), p.Service) {
+			group = append(group, model.ServiceKey{Namespace: p.Namespace, Name: name})
+		}
+		if slices.ContainsFunc(group, isWanted) {
+			for _, key := range group {
+				selected[key] = true
+			}
+		}
+	}
+	return slices.DeleteFunc(proposals, func(p Proposal) bool { return !selected[model.ServiceKey{Namespace: p.Namespace, Name: p.Service}] })
 }
 
 // FollowRoutes adds the other namespaces on which the selected proposals depend: the namespaces of the backends, and of their

@@ -66,6 +66,7 @@ func (d *draft) coverComponents(parts []*draft) {
 			d.warnOnce(warning)
 		}
 		d.Components, d.Since, rules = append(d.Components, part.Service), pickLater(d.Since, part.Since), append(rules, part.rule)
+		part.isShared = true
 		part.reviewSharedCallers(d.service)
 	}
 	if len(incomplete) > 0 {
@@ -81,7 +82,7 @@ func (d *draft) coverComponents(parts []*draft) {
 func (d *draft) reviewSharedCallers(shared Service) {
 	var refused []string
 	for _, p := range shared.Ports {
-		if !hasCallers(d.rule) || !slices.ContainsFunc(d.service.Ports, func(own Port) bool { return own.Number == p.Number }) {
+		if d.rule == nil || !slices.ContainsFunc(d.service.Ports, func(own Port) bool { return own.Number == p.Number }) {
 			continue
 		}
 		for _, seen := range p.Callers {

@@ -36,6 +36,7 @@ func describeProposals(proposals []audit.Proposal) (lines []string) {
 }
 
 // Each component gets a rule for its own callers, and the shared key admits all of them, because v0.6.0 reads no other.
+// That key must not open a component that is idle, or was not selected, to the callers of the others.
 func TestProposeForComponents(t *testing.T) {
 	t.Parallel()
 	f := newFacts("node1", newComponent(t, "fs", "master", ""), newComponent(t, "fs", "idle", ""), newPod(t, "other", "", ""),
@@ -48,10 +49,12 @@ func TestProposeForComponents(t *testing.T) {
 	const (
 		shared = "allow.inbound.aether.io/fs=8080=fs ops web; 8080 /admin=fs ops; 9333=fs; *=none []"
 		filer  = "component.allow.aether.io/fs_filer=8080=ops web; 8080 /admin=ops; *=none []"
+		idle   = "component.allow.aether.io/fs_idle=*=none []"
 		master = "component.allow.aether.io/fs_master=8080=fs; 9333=fs; *=none []"
 	)
 	r := f.BuildReport("")
-	for name, want := range map[string][]string{"fs": {shared, filer, "= []", master}, "fs_master": {shared, master}} {
+	want := []string{shared, filer, idle, master}
+	for _, name := range []string{"fs", "fs_master"} {
 		if diff := cmp.Diff(want, describeProposals(r.SelectProposals(r.Propose(noon()), audit.Selection{Service: name}))); diff != "" {
 			t.Errorf("%s: %s", name, diff)
 		}
