@@ -81,7 +81,7 @@ func (s *Share) add(o Share, fraction float64) {
 }
 
 const (
-	// steadyTimeout is how long a flow's values outlast its calls.
+	// steadyTimeout is how long a flow's values outlast its calls, and a share its last failure.
 	steadyTimeout = 5 * time.Minute
 	// settledCalls is the number of calls from which a share changes only if it is contradicted. Until then, it is also measured
 	// again whenever the calls have doubled.
@@ -181,13 +181,16 @@ type shareMeter struct {
 	runs    []run
 	basis   run
 	failure outcome.Failure
+	// failed is the time of the last failure.
+	failed time.Time
 }
 
 func (m *shareMeter) add(r run, failure outcome.Failure, now time.Time) {
 	if failure != "" {
-		m.failure = failure
+		m.failure, m.failed = failure, now
 	}
-	if all := sumRuns(m.runs); all.failed == all.calls && r.failed < r.calls { // the first success ends an outage
+	// The first success ends an outage. Rare calls would take too long to contradict a lower share.
+	if all := sumRuns(m.runs); all.failed == all.calls && r.failed < r.calls || all.failed > 0 && now.Sub(m.failed) > steadyTimeout {
 		m.runs, m.basis = m.runs[:0], run{}
 	}
 	if last := len(m.runs) - 1; last >= 0 && m.runs[last].failed+r.failed == 0 {
@@ -196,7 +199,7 @@ func (m *shareMeter) add(r run, failure outcome.Failure, now time.Time) {
 		m.runs = append(m.runs, r)
 	}
 	i := m.findChange(now)
-	if i >= 0 && isNear(sumRuns(m.runs[i:]).findShare(), m.basis.findShare(), smallChange) {
+	if i >= 0 && isWithinTolerance(sumRuns(m.runs[i:]).findShare(), m.basis.findShare(), smallChange) {
 		// The share may only have been imprecise. The calls that contradict it most would overshoot.
 		m.basis = sumRuns(m.runs)
 		i = m.findChange(now)
@@ -221,7 +224,7 @@ func (m *shareMeter) findChange(now time.Time) int {
 		later = m.runs[i].join(later)
 		share := later.findShare()
 		tolerance := max(minTolerance, maxTolerance*min(1, burstWindow.Seconds()/now.Sub(later.start).Seconds()))
-		if isNear(share, held, tolerance) {
+		if isWithinTolerance(share, held, tolerance) {
 			continue
 		}
 		if ratio := later.measureLikelihood(share) - later.measureLikelihood(held); ratio > strongest {
@@ -231,7 +234,7 @@ func (m *shareMeter) findChange(now time.Time) int {
 	return best
 }
 
-func isNear(a, b, tolerance float64) bool { return math.Abs(a-b) <= tolerance*max(a, b) }
+func isWithinTolerance(a, b, tolerance float64) bool { return math.Abs(a-b) <= tolerance*max(a, b) }
 
 // measureLikelihood returns the log-likelihood of the run if each call fails with this chance.
 func (r run) measureLikelihood(chance float64) float64 {
