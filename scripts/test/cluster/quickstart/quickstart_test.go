@@ -26,6 +26,7 @@ func TestQuickStart(t *testing.T) {
 		return // its application may still run
 	}
 	t.Run("guides", r.followGuides)
+	t.Run("stateful application", r.followStatefulGuide)
 	t.Run("mesh hostnames", r.callMeshHostnames)
 	r.runSection(t, quickStart, "## Clean up")
 	if _, err := os.Stat(labDir); !errors.Is(err, fs.ErrNotExist) {
