@@ -21,6 +21,7 @@ case "$*" in
 *"get nodes"*) echo node1 ;;
 *"get pods"*portolan-registrar*) echo node1 registrar-a ;;
 *"get configmap"*) printf %s '{"data": {"status.json": "{}"}}' ;;
+*"get --raw"*spec.nodeName%21*) echo '{"items": [{"spec": {"nodeName": "node1"}}]}' ;;
 *"get --raw"*) echo '{}' ;;
 esac`
 }
