@@ -115,7 +115,7 @@ func (e *Engine) TargetPorts(ips []netip.Addr) []uint16 {
 					}
 				}
 			}
-			for _, p := range e.listPodPorts(a) {
+			for _, p := range e.Pods.listPodPorts(a) {
 				if p.IsHTTP() {
 					out = append(out, p.Number)
 				}

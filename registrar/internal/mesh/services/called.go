@@ -11,7 +11,7 @@ import (
 )
 
 // A client's HTTP connection ends at its own node's Envoy, so it outlives the pod that the client dialed. The client would never
-// resolve the hostname again, and its requests would reach the next pod with that address. The Engine therefore remembers the pod
+// resolve the hostname again, and its requests would reach the next pod with that address. The PodTable therefore remembers the pod
 // behind each address with HTTP ports. Once that pod has left, the address has no backends and no HTTP ports until the caller has
 // closed those connections.
 
@@ -34,12 +34,12 @@ type Departure struct {
 
 // RememberStoredPods treats the listed pods of headless Services as called, because one can leave while no registrar runs. Call it
 // after applying a stored snapshot.
-func (e *Engine) RememberStoredPods() {
-	for ip, a := range e.addresses {
+func (t *PodTable) RememberStoredPods() {
+	for ip, a := range t.engine.addresses {
 		for _, l := range a.listings {
-			s := e.services[serviceOf(l.slice)]
+			s := t.engine.services[serviceOf(l.slice)]
 			if s != nil && len(s.ClusterIPs) == 0 && l.Pod.Namespace == s.Key.Namespace && (a.called == nil || !l.Terminating) {
-				a.called, e.dirty[ip] = &calledPod{pod: l.Pod, ports: map[uint16]model.ServiceKey{}}, struct{}{}
+				a.called, t.engine.dirty[ip] = &calledPod{pod: l.Pod, ports: map[uint16]model.ServiceKey{}}, struct{}{}
 			}
 		}
 	}
@@ -76,9 +76,9 @@ func (a *address) hasCalledPod() bool {
 }
 
 // noteDeparture notices that the called pod has left a changed address.
-func (e *Engine) noteDeparture(ip netip.Addr, a *address) {
+func (t *PodTable) noteDeparture(ip netip.Addr, a *address) {
 	if a.called != nil && !a.hasCalledPod() {
-		e.departed[ip] = struct{}{}
+		t.departed[ip] = struct{}{}
 	}
 }
 
@@ -91,40 +91,40 @@ func (a *address) appendCalledPorts(to []netip.AddrPort, ip netip.Addr) []netip.
 	return to
 }
 
-func (e *Engine) hasDeparted(ip netip.Addr) bool {
-	_, ok := e.departed[ip]
+func (t *PodTable) hasDeparted(ip netip.Addr) bool {
+	_, ok := t.departed[ip]
 	return ok
 }
 
 // ListDepartures returns the addresses that wait for ForgetCalled, in any order.
-func (e *Engine) ListDepartures() (out []Departure) {
-	for ip := range e.departed {
-		a := e.addresses[ip]
+func (t *PodTable) ListDepartures() (out []Departure) {
+	for ip := range t.departed {
+		a := t.engine.addresses[ip]
 		out = append(out, Departure{Address: ip, Ports: slices.Collect(maps.Keys(a.called.ports)), IsReused: len(a.records) > 0})
 	}
 	return out
 }
 
 // ForgetCalled ends a departure. Call it once this node's pods have no HTTP connection to the address.
-func (e *Engine) ForgetCalled(ip netip.Addr) {
-	if e.hasDeparted(ip) {
-		delete(e.departed, ip)
-		e.addresses[ip].called, e.dirty[ip] = nil, struct{}{}
+func (t *PodTable) ForgetCalled(ip netip.Addr) {
+	if t.hasDeparted(ip) {
+		delete(t.departed, ip)
+		t.engine.addresses[ip].called, t.engine.dirty[ip] = nil, struct{}{}
 	}
 }
 
 // PodBackends is like Backends for a pod's address, and has that pod as the only endpoint. It covers every port, because open
-// connections outlive a mark. The Engine remembers the port, and reports its changes in Changes.PodPorts.
-func (e *Engine) PodBackends(at netip.AddrPort) (b Backends, isRouted, ok bool) {
-	a := e.addresses[at.Addr()]
+// connections outlive a mark. The PodTable remembers the port, and reports its changes in Changes.PodPorts.
+func (t *PodTable) PodBackends(at netip.AddrPort) (b Backends, isRouted, ok bool) {
+	a := t.engine.addresses[at.Addr()]
 	if a == nil || len(a.services) > 0 || a.called == nil && len(a.records) == 0 {
 		return Backends{}, false, false
 	}
-	if a.called != nil && (e.hasDeparted(at.Addr()) || !a.hasCalledPod()) {
+	if a.called != nil && (t.hasDeparted(at.Addr()) || !a.hasCalledPod()) {
 		a.called.ports[at.Port()] = model.ServiceKey{}
 		return Backends{}, false, false
 	}
-	p, isListed := e.FindPodPort(at)
+	p, isListed := t.FindPodPort(at)
 	if !isListed {
 		p.Service = a.findFormerService(at.Port())
 	}
@@ -135,13 +135,13 @@ func (e *Engine) PodBackends(at netip.AddrPort) (b Backends, isRouted, ok bool) 
 	} else if l, _ := a.findCalledListing(); !l.Meshed {
 		ep.State, identities = Plaintext, nil
 	} else if a.called.identity == "" {
-		identities = e.listIdentities(serviceOf(l.slice))
+		identities = t.listIdentities(serviceOf(l.slice))
 	}
 	return Backends{Service: p.Service, At: at, Protocol: p.Protocol, Identities: identities, Endpoints: []EndpointView{ep}}, p.Routed, true
 }
 
-func (e *Engine) listIdentities(key model.ServiceKey) []string {
-	if s := e.services[key]; s != nil {
+func (t *PodTable) listIdentities(key model.ServiceKey) []string {
+	if s := t.engine.services[key]; s != nil {
 		return s.Identities
 	}
 	return nil
@@ -160,15 +160,15 @@ func (a *address) findFormerService(number uint16) model.ServiceKey {
 }
 
 // listPodEntries returns the entries for the address of a mesh pod.
-func (e *Engine) listPodEntries(ip netip.Addr, a *address) []entry {
+func (t *PodTable) listPodEntries(ip netip.Addr, a *address) []entry {
 	entries, closed := []entry{{destination: model.ToPod}}, a.records[0].listClosedPorts(ip)
 	for _, n := range closed {
 		entries = append(entries, entry{port: n, destination: model.Refused})
 	}
-	if e.hasDeparted(ip) {
+	if t.hasDeparted(ip) {
 		return entries
 	}
-	for _, p := range e.listPodPorts(a) {
+	for _, p := range t.listPodPorts(a) {
 		if p.IsHTTP() && !slices.Contains(closed, p.Number) && !slices.Contains(port.Uncallable(), p.Number) {
 			a.rememberCall(p.Number, p.Service)
 			entries = append(entries, entry{port: p.Number, destination: model.ToServiceHTTP})

@@ -41,7 +41,7 @@ type entry struct {
 
 // TakeChanges returns the changes since the last call.
 func (e *Engine) TakeChanges() Changes {
-	if len(e.dirty)+len(e.changedHeadless) == 0 {
+	if len(e.dirty)+len(e.Pods.changedHeadless) == 0 {
 		return Changes{}
 	}
 	out := Changes{Ports: e.formerPorts, New: e.newPorts, Destinations: map[netip.AddrPort]model.Destination{}}
@@ -53,7 +53,7 @@ func (e *Engine) TakeChanges() Changes {
 		}
 		var entries []entry
 		var namespace string
-		e.noteDeparture(ip, a)
+		e.Pods.noteDeparture(ip, a)
 		// A Service takes precedence, so that a record cannot capture a ClusterIP.
 		if s := a.findService(); s != nil {
 			entries, namespace = e.listServiceEntries(ip, s), s.Key.Namespace
@@ -61,7 +61,7 @@ func (e *Engine) TakeChanges() Changes {
 				out.Endpoints += len(slice.Endpoints)
 			}
 		} else if len(a.records) > 0 {
-			entries, namespace = e.listPodEntries(ip, a), a.records[0].pod.Namespace
+			entries, namespace = e.Pods.listPodEntries(ip, a), a.records[0].pod.Namespace
 			if a.records[0].fromStart && !slices.Contains(a.reported, entries[0]) {
 				out.New = append(out.New, netip.AddrPortFrom(ip, 0))
 			}
@@ -70,13 +70,13 @@ func (e *Engine) TakeChanges() Changes {
 		}
 		out.PodPorts = a.appendCalledPorts(out.PodPorts, ip)
 		for _, l := range a.listings {
-			e.touchHeadless(serviceOf(l.slice))
+			e.Pods.touchHeadless(serviceOf(l.slice))
 		}
 		diffEntries(out.Destinations, ip, a.reported, entries)
 		e.setReported(a, entries, namespace)
 		e.releaseAddress(ip, a)
 	}
-	e.takeHeadless(&out)
+	e.Pods.takeHeadless(&out)
 	// A cleared map would keep its size, and iterating over it would cost as much as the largest change so far.
 	e.dirty, e.formerPorts, e.newPorts = map[netip.Addr]struct{}{}, nil, nil
 	slices.SortFunc(out.Ports, func(a, b Port) int { return cmp.Or(a.At.Compare(b.At), a.Service.Compare(b.Service)) })

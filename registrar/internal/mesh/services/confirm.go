@@ -82,7 +82,7 @@ func (a *address) listWithheldEntries() (entries []entry, namespace string) {
 
 // touchListed makes TakeChanges look at an address whose listings have changed, if they may determine its entries.
 func (e *Engine) touchListed(ip netip.Addr, a *address) {
-	e.touchMember(ip, a)
+	e.Pods.touchMember(ip, a)
 	if len(a.records) == 0 && (len(a.reported) > 0 || slices.ContainsFunc(a.listings, func(l listing) bool { return mayUseMesh(*l.SliceEndpoint) })) {
 		e.dirty[ip] = struct{}{}
 	}

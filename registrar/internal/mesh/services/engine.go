@@ -44,6 +44,8 @@ type Snapshot struct {
 
 // Engine holds one node's view of Services, slices and records. It is not safe for concurrent use.
 type Engine struct {
+	Pods *PodTable
+
 	node, zone string
 	mode       model.PortMode
 	labeled    map[string]struct{}
@@ -58,8 +60,6 @@ type Engine struct {
 	addresses map[netip.Addr]*address
 	// unconfirmed includes the addresses of the endpoints that are Unconfirmed.
 	unconfirmed map[netip.Addr]struct{}
-	// departed holds the addresses whose called pod has left.
-	departed map[netip.Addr]struct{}
 	// routed holds the arguments of SetRouted.
 	routed map[model.ServiceKey][]uint16
 	// failingOver holds the parsed annotation.KeyFailover of the Services that have a valid entry.
@@ -71,8 +71,6 @@ type Engine struct {
 	formerPorts  []Port
 	newPorts     []netip.AddrPort
 	changedSpecs map[model.ServiceKey]struct{}
-	// changedHeadless collects Changes.Headless.
-	changedHeadless map[model.ServiceKey]struct{}
 	// destinations counts the entries that TakeChanges has reported.
 	destinations fairshare.Usage
 
@@ -82,7 +80,7 @@ type Engine struct {
 
 // New returns an empty Engine for the node with this name and zone.
 func New(node, zone string) *Engine {
-	return &Engine{
+	e := &Engine{
 		node: node, zone: zone,
 		services:        map[model.ServiceKey]*model.KubeService{},
 		slices:          map[model.SliceKey]*model.EndpointSlice{},
@@ -90,8 +88,6 @@ func New(node, zone string) *Engine {
 		records:         map[string]*record{},
 		addresses:       map[netip.Addr]*address{},
 		unconfirmed:     map[netip.Addr]struct{}{},
-		departed:        map[netip.Addr]struct{}{},
-		changedHeadless: map[model.ServiceKey]struct{}{},
 		routed:          map[model.ServiceKey][]uint16{},
 		failingOver:     map[model.ServiceKey]annotation.PortFailover{},
 		offers:          newPeerOffers(),
@@ -100,6 +96,8 @@ func New(node, zone string) *Engine {
 		unsavedServices: map[model.ServiceKey]struct{}{},
 		unsavedSlices:   map[model.SliceKey]struct{}{},
 	}
+	e.Pods = newPodTable(e)
+	return e
 }
 
 // SetZone sets the node's zone, which selects among endpoints with topology hints.
@@ -331,7 +329,7 @@ func serviceOf(s *model.EndpointSlice) model.ServiceKey {
 
 // touchService makes TakeChanges look at a Service, if it exists.
 func (e *Engine) touchService(key model.ServiceKey) {
-	e.touchHeadless(key)
+	e.Pods.touchHeadless(key)
 	if s := e.services[key]; s != nil {
 		for _, ip := range s.ClusterIPs {
 			e.dirty[ip] = struct{}{}

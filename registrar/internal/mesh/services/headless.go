@@ -10,6 +10,19 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
+// PodTable is the part of an Engine that decides how the pods of headless Services are called, and remembers the called pods.
+type PodTable struct {
+	engine *Engine
+	// departed holds the addresses whose called pod has left.
+	departed map[netip.Addr]struct{}
+	// changedHeadless collects Changes.Headless.
+	changedHeadless map[model.ServiceKey]struct{}
+}
+
+func newPodTable(e *Engine) *PodTable {
+	return &PodTable{engine: e, departed: map[netip.Addr]struct{}{}, changedHeadless: map[model.ServiceKey]struct{}{}}
+}
+
 // PodPort is a port of a mesh pod that a headless Service leads to. Clients dial it at the pod's address, so the Service's own port
 // number plays no part in a call.
 type PodPort struct {
@@ -53,39 +66,39 @@ func findPodPort(sorted []PodPort, number uint16) (PodPort, bool) {
 func (v AddressView) FindPort(number uint16) (PodPort, bool) { return findPodPort(v.Ports, number) }
 
 // FindPodPort returns one of the Ports of LookupAddress.
-func (e *Engine) FindPodPort(at netip.AddrPort) (PodPort, bool) {
-	return findPodPort(e.listPodPorts(e.addresses[at.Addr()]), at.Port())
+func (t *PodTable) FindPodPort(at netip.AddrPort) (PodPort, bool) {
+	return findPodPort(t.listPodPorts(t.engine.addresses[at.Addr()]), at.Port())
 }
 
 // isHeadless reports whether s is a headless Service whose marks apply. s may be nil.
-func (e *Engine) isHeadless(s *model.KubeService) bool {
+func (t *PodTable) isHeadless(s *model.KubeService) bool {
 	if s == nil || len(s.ClusterIPs) > 0 || s.ExternalName != "" {
 		return false
 	}
 	optedOut, _ := s.ParseOptOut()
-	return !optedOut && e.isLabeled(s.Key.Namespace)
+	return !optedOut && t.engine.isLabeled(s.Key.Namespace)
 }
 
-func (e *Engine) hasHeadlessService(a *address) bool {
-	return a != nil && slices.ContainsFunc(a.listings, func(l listing) bool { return e.isHeadless(e.services[serviceOf(l.slice)]) })
+func (t *PodTable) hasHeadlessService(a *address) bool {
+	return a != nil && slices.ContainsFunc(a.listings, func(l listing) bool { return t.isHeadless(t.engine.services[serviceOf(l.slice)]) })
 }
 
 // listPodPorts returns the sorted ports of the mesh pod at an address, which may be nil. Readiness plays no part: the client has
 // chosen the pod, and the members of a cluster call each other before they are ready.
-func (e *Engine) listPodPorts(a *address) (out []PodPort) {
-	if !e.hasHeadlessService(a) || len(a.records) == 0 || len(a.services) > 0 {
+func (t *PodTable) listPodPorts(a *address) (out []PodPort) {
+	if !t.hasHeadlessService(a) || len(a.records) == 0 || len(a.services) > 0 {
 		return nil
 	}
 	r, conflicts, isDeclared := a.records[0], map[uint16][]model.Forward{}, map[uint16]bool{}
 	for _, l := range a.listings {
-		s := e.services[serviceOf(l.slice)]
+		s := t.engine.services[serviceOf(l.slice)]
 		// A slice can list any address, and another namespace must not decide how the pod is called.
 		if s == nil || s.Key.Namespace != r.pod.Namespace || !isListedPod(r.pod, l.Pod) {
 			continue
 		}
-		isHeadless := e.isHeadless(s)
+		isHeadless := t.isHeadless(s)
 		for _, f := range listSliceForwards(s, l.slice) {
-			p := e.readMarks(s.Key, f)
+			p := t.readMarks(s.Key, f)
 			if !p.IsHTTP() {
 				conflicts[f.Target], isDeclared[f.Target] = append(conflicts[f.Target], f), isDeclared[f.Target] || !p.Unmarked
 			}
@@ -107,10 +120,10 @@ func (e *Engine) listPodPorts(a *address) (out []PodPort) {
 }
 
 // readMarks returns what one Service says about a pod's port.
-func (e *Engine) readMarks(key model.ServiceKey, f model.Forward) PodPort {
+func (t *PodTable) readMarks(key model.ServiceKey, f model.Forward) PodPort {
 	p := PodPort{Number: f.Target, Service: key, ServicePort: f.ServicePort}
-	p.Protocol, p.Unmarked = e.chooseProtocol(key, f.ServicePort, f.Target)
-	p.Routed = e.isRouted(key, port.Port{Number: f.Number, Protocol: p.Protocol})
+	p.Protocol, p.Unmarked = t.engine.chooseProtocol(key, f.ServicePort, f.Target)
+	p.Routed = t.engine.isRouted(key, port.Port{Number: f.Number, Protocol: p.Protocol})
 	return p
 }
 
@@ -130,12 +143,12 @@ func listSliceForwards(s *model.KubeService, slice *model.EndpointSlice) (out []
 
 // ListMembers returns the sorted addresses and target ports of a headless Service's endpoints, by the Service's port. It includes
 // those that are not ready, or not in the mesh.
-func (e *Engine) ListMembers(key model.ServiceKey) map[uint16][]netip.AddrPort {
-	s, out := e.services[key], map[uint16][]netip.AddrPort{}
-	if !e.isHeadless(s) {
+func (t *PodTable) ListMembers(key model.ServiceKey) map[uint16][]netip.AddrPort {
+	s, out := t.engine.services[key], map[uint16][]netip.AddrPort{}
+	if !t.isHeadless(s) {
 		return nil
 	}
-	for _, slice := range e.slicesOf[key] {
+	for _, slice := range t.engine.slicesOf[key] {
 		for _, f := range listSliceForwards(s, slice) {
 			for _, ep := range slice.Endpoints {
 				out[f.Number] = append(out[f.Number], netip.AddrPortFrom(ep.Address, f.Target))
@@ -161,19 +174,21 @@ type Member struct {
 }
 
 // addMembers completes the view of a headless Service. A port is raw TCP if it is that at all of its mesh pods.
-func (e *Engine) addMembers(v *View) {
-	byPort, known := e.ListMembers(v.Key), map[netip.Addr][]PodPort{}
+func (t *PodTable) addMembers(v *View) {
+	byPort, known := t.ListMembers(v.Key), map[netip.Addr][]PodPort{}
 	for i := range v.Ports {
 		view := &v.Ports[i]
 		for _, at := range byPort[view.Number] {
-			a := e.addresses[at.Addr()]
+			a := t.engine.addresses[at.Addr()]
 			if _, ok := known[at.Addr()]; !ok {
-				known[at.Addr()] = e.listPodPorts(a)
+				known[at.Addr()] = t.listPodPorts(a)
 			}
 			if p, ok := findPodPort(known[at.Addr()], at.Port()); ok {
 				m := Member{PodPort: p, Pod: a.records[0].pod, Address: at.Addr()}
-				if i := slices.IndexFunc(a.listings, func(l listing) bool { return serviceOf(l.slice) == v.Key }); i >= 0 {
-					m.Node, m.Ready = a.listings[i].Node, a.listings[i].Ready
+				for _, l := range a.listings { // several slices can list the address, in any order
+					if serviceOf(l.slice) == v.Key && isListedPod(m.Pod, l.Pod) {
+						m.Node, m.Ready = max(m.Node, l.Node), m.Ready || l.Ready
+					}
 				}
 				view.Members = append(view.Members, m)
 			}
@@ -190,41 +205,41 @@ func (e *Engine) addMembers(v *View) {
 }
 
 // touchMembers makes TakeChanges look at a Service's endpoints, if its marks may decide their protocols.
-func (e *Engine) touchMembers(key model.ServiceKey) {
-	for _, slice := range e.slicesOf[key] {
+func (t *PodTable) touchMembers(key model.ServiceKey) {
+	for _, slice := range t.engine.slicesOf[key] {
 		for _, ep := range slice.Endpoints {
-			e.touchMember(ep.Address, e.addresses[ep.Address])
+			t.touchMember(ep.Address, t.engine.addresses[ep.Address])
 		}
 	}
 }
 
-func (e *Engine) touchMember(ip netip.Addr, a *address) {
-	if a.called != nil || len(a.records) > 0 && e.hasHeadlessService(a) {
-		e.dirty[ip] = struct{}{}
+func (t *PodTable) touchMember(ip netip.Addr, a *address) {
+	if a.called != nil || len(a.records) > 0 && t.hasHeadlessService(a) {
+		t.engine.dirty[ip] = struct{}{}
 	}
 }
 
 // touchHeadless adds a Service to Changes.Headless if it has routes.
-func (e *Engine) touchHeadless(key model.ServiceKey) {
-	if s := e.services[key]; s != nil && len(s.ClusterIPs) == 0 && e.routed[key] != nil {
-		e.changedHeadless[key] = struct{}{}
+func (t *PodTable) touchHeadless(key model.ServiceKey) {
+	if s := t.engine.services[key]; s != nil && len(s.ClusterIPs) == 0 && t.engine.routed[key] != nil {
+		t.changedHeadless[key] = struct{}{}
 	}
 }
 
 // takeHeadless sets Changes.Headless.
-func (e *Engine) takeHeadless(out *Changes) {
-	out.Headless = slices.SortedFunc(maps.Keys(e.changedHeadless), model.ServiceKey.Compare)
+func (t *PodTable) takeHeadless(out *Changes) {
+	out.Headless = slices.SortedFunc(maps.Keys(t.changedHeadless), model.ServiceKey.Compare)
 	for _, key := range out.Headless {
-		for _, slice := range e.slicesOf[key] {
+		for _, slice := range t.engine.slicesOf[key] {
 			out.Endpoints += len(slice.Endpoints)
 		}
-		delete(e.changedHeadless, key)
+		delete(t.changedHeadless, key)
 	}
 }
 
 // ListHTTPPodPorts returns the pods' entries with model.ToServiceHTTP in a namespace, in any order.
-func (e *Engine) ListHTTPPodPorts(namespace string) (out []netip.AddrPort) {
-	for ip, a := range e.addresses {
+func (t *PodTable) ListHTTPPodPorts(namespace string) (out []netip.AddrPort) {
+	for ip, a := range t.engine.addresses {
 		if a.called == nil || a.called.pod.Namespace != namespace {
 			continue
 		}

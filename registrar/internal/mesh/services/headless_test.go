@@ -95,7 +95,7 @@ func TestPodPortProtocol(t *testing.T) {
 			if got := e.FindDestination(netip.MustParseAddrPort(memberIP + ":80")); got != model.NotCaptured {
 				t.Errorf("the Service's own port has the destination %v at the pod", got)
 			}
-			if got := e.ListDepartures(); len(got) > 0 && name != "another pod" {
+			if got := e.Pods.ListDepartures(); len(got) > 0 && name != "another pod" {
 				t.Errorf("the change would close the connections to %v", got)
 			}
 		})
@@ -133,7 +133,7 @@ func checkPodBackends(t *testing.T, e *Engine, want string) {
 	t.Helper()
 	e.TakeChanges()
 	got := ""
-	if b, _, ok := e.PodBackends(netip.MustParseAddrPort(memberAt)); ok {
+	if b, _, ok := e.Pods.PodBackends(netip.MustParseAddrPort(memberAt)); ok {
 		got = b.Service.Name + " " + b.Endpoints[0].Pod.Name + " " + string(b.Endpoints[0].State)
 		if b.Endpoints[0].State == MutualTLS && !slices.Equal(b.Identities, []string{"spiffe://td/ns/shop/sa/" + b.Endpoints[0].Pod.Name}) {
 			t.Errorf("%s may have the identities %q", got, b.Identities)
@@ -162,7 +162,7 @@ func TestReusedAddress(t *testing.T) {
 	t.Parallel()
 	restarted := newEngine()
 	restarted.Apply(newMember().TakeUnsaved())
-	restarted.RememberStoredPods()
+	restarted.Pods.RememberStoredPods()
 	for name, e := range map[string]*Engine{"running": newMember(), "restarted": restarted} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -171,10 +171,10 @@ func TestReusedAddress(t *testing.T) {
 			addNamed(e, "db", "", "http", newEndpoint("b", memberIP))
 			checkPodBackends(t, e, "")
 			checkDestinations(t, e, destinations{memberIP + ":0": model.ToPod})
-			if got := e.ListDepartures(); len(got) != 1 || !got[0].IsReused {
+			if got := e.Pods.ListDepartures(); len(got) != 1 || !got[0].IsReused {
 				t.Fatalf("departures: %+v", got)
 			}
-			e.ForgetCalled(netip.MustParseAddr(memberIP))
+			e.Pods.ForgetCalled(netip.MustParseAddr(memberIP))
 			if got := e.TakeChanges().PodPorts; !slices.Equal(got, []netip.AddrPort{netip.MustParseAddrPort(memberAt)}) {
 				t.Errorf("changed ports: %v", got)
 			}

@@ -197,8 +197,8 @@ func (w *world) rebuild() *Engine {
 
 func (w *world) check() {
 	applyChanges(w.engine, w.destinations, w.backends)
-	for _, d := range w.engine.ListDepartures() {
-		w.engine.ForgetCalled(d.Address)
+	for _, d := range w.engine.Pods.ListDepartures() {
+		w.engine.Pods.ForgetCalled(d.Address)
 	}
 	applyChanges(w.engine, w.destinations, w.backends)
 	fresh, destinations, backends := w.rebuild(), map[netip.AddrPort]model.Destination{}, map[netip.AddrPort]Backends{}

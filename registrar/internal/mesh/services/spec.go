@@ -59,7 +59,7 @@ func (e *Engine) TakeChangedSpecs() []model.ServiceKey {
 func (e *Engine) touchSpec(key model.ServiceKey) {
 	e.changedSpecs[key] = struct{}{}
 	e.touchService(key)
-	e.touchMembers(key)
+	e.Pods.touchMembers(key)
 }
 
 // SetRouted sets the ports of a Service that have routes. They count as HTTP, and are captured even without endpoints.
@@ -71,7 +71,7 @@ func (e *Engine) SetRouted(key model.ServiceKey, ports []uint16) {
 		delete(e.routed, key)
 	}
 	e.touchService(key)
-	e.touchMembers(key)
+	e.Pods.touchMembers(key)
 }
 
 // FindRouted returns the Service with this ClusterIP, and reports whether SetRouted lists the port.

@@ -186,7 +186,7 @@ func (e *Engine) LookupAddress(ip netip.Addr) (AddressView, bool) {
 		return AddressView{Service: new(e.describeService(a.findService()))}, true
 	case a != nil && len(a.records) > 0:
 		r := a.records[0]
-		return AddressView{Pod: r.pod, Identity: r.identity.Value(), ClosedPorts: r.listClosedPorts(ip), Ports: e.listPodPorts(a)}, true
+		return AddressView{Pod: r.pod, Identity: r.identity.Value(), ClosedPorts: r.listClosedPorts(ip), Ports: e.Pods.listPodPorts(a)}, true
 	}
 	return AddressView{}, false
 }
@@ -209,7 +209,7 @@ func (e *Engine) describeService(s *model.KubeService) View {
 		v.Ports = append(v.Ports, e.resolvePort(s, p))
 	}
 	if v.Reason == Headless {
-		e.addMembers(&v)
+		e.Pods.addMembers(&v)
 	}
 	return v
 }

@@ -306,7 +306,7 @@ func (c *clusterTable) lookupPort(name string) (resource.KubePort, []services.En
 // lookupPod is like lookupPort for a pod's address, and counts the cluster for the pod's namespace.
 func (c *clusterTable) lookupPod(name string) (resource.KubePort, []services.EndpointView, bool) {
 	class, at, _ := resource.ParseKubeCluster(name)
-	b, isRouted, ok := c.engine.PodBackends(at)
+	b, isRouted, ok := c.engine.Pods.PodBackends(at)
 	c.pods.set(name, b.Service.Namespace)
 	return resource.KubePort{
 		Node: c.node, TrustDomain: c.trustDomain, Mode: c.mode, LacksIPv6: c.lacksIPv6, Class: class, At: at,

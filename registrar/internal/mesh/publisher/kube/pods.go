@@ -85,7 +85,7 @@ func (p *podClusters) listExcesses() (out []model.Excess) {
 // dividePodMemory redirects the ports of the namespaces that have become full, or have room again.
 func (c *clusterTable) dividePodMemory() {
 	for _, namespace := range c.pods.divide(c.chooseTotal() / podClustersDivisor) {
-		for _, at := range c.engine.ListHTTPPodPorts(namespace) {
+		for _, at := range c.engine.Pods.ListHTTPPodPorts(namespace) {
 			c.redirected = append(c.redirected, resource.KubeClusterName(port.ClassHTTP, at))
 		}
 	}
@@ -111,7 +111,7 @@ func (p *Publisher) ListDepartures() (addresses []netip.Addr, isUrgent bool) {
 	if p.cache.Held() { // the local pods are not restored yet
 		return nil, false
 	}
-	for _, d := range p.engine.ListDepartures() {
+	for _, d := range p.engine.Pods.ListDepartures() {
 		if p.destinations.lacksDeparture(d) { // a client would reconnect to the listener for HTTP, and keep that connection
 			continue
 		}
@@ -135,7 +135,7 @@ func (d *destinationState) lacksDeparture(departure services.Departure) bool {
 func (p *Publisher) EndDepartures(addresses []netip.Addr) {
 	p.update(func() {
 		for _, ip := range addresses {
-			p.engine.ForgetCalled(ip)
+			p.engine.Pods.ForgetCalled(ip)
 		}
 	})
 }

@@ -42,9 +42,9 @@ func (r *router) compile(specs []model.ServiceKey) {
 func (r *router) updatePods(keys ...model.ServiceKey) {
 	for _, key := range keys {
 		addresses := map[routetable.PortPair][]netip.Addr{}
-		for number, members := range r.engine.ListMembers(key) {
+		for number, members := range r.engine.Pods.ListMembers(key) {
 			for _, at := range members {
-				if p, _ := r.engine.FindPodPort(at); p.Routed && p.Service == key && p.ServicePort.Number == number {
+				if p, _ := r.engine.Pods.FindPodPort(at); p.Routed && p.Service == key && p.ServicePort.Number == number {
 					pair := routetable.PortPair{Number: number, Target: at.Port()}
 					addresses[pair] = append(addresses[pair], at.Addr())
 				}

@@ -48,7 +48,7 @@ func (p *Publisher) loadSnapshot() error {
 	}
 	p.engine.Apply(s.Batch)
 	p.engine.TakeUnsaved()
-	p.engine.RememberStoredPods()
+	p.engine.Pods.RememberStoredPods()
 	p.engine.SetLabeled(s.Labeled)
 	p.engine.SetHTTPPorts(s.HTTPPorts)
 	p.labeled, p.httpPorts = s.Labeled, s.HTTPPorts
