@@ -13,12 +13,14 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	peerv1alpha1 "github.com/portolan-mesh/portolan/api/peer/v1alpha1"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
 // maxNetworkReads limits the concurrent runs of kubectl in ReadNetwork.
 const maxNetworkReads = 8
+
+// federationGroup is repeated here, because api/peer would link the SPIFFE library into the kubectl plugin.
+const federationGroup = "federation.aether.io"
 
 // Network holds the objects that decide what an egress policy of one namespace must select and allow.
 type Network struct {
@@ -140,13 +142,13 @@ func (c *Cluster) listIngresses(ctx context.Context) (found []Ingress, err error
 	if err == nil {
 		err = json.Unmarshal([]byte(out), &served)
 	}
-	if err != nil || !slices.ContainsFunc(served.Groups, func(g metav1.APIGroup) bool { return g.Name == peerv1alpha1.Group }) {
+	if err != nil || !slices.ContainsFunc(served.Groups, func(g metav1.APIGroup) bool { return g.Name == federationGroup }) {
 		return nil, err
 	}
-	path := "/apis/" + peerv1alpha1.GroupVersion().String() + "/namespaces/" + url.PathEscape(c.Namespace) + "/" + peerv1alpha1.ServiceResource
+	path := "/apis/" + federationGroup + "/v1alpha1/namespaces/" + url.PathEscape(c.Namespace) + "/importedservices"
 	err = visitObjects(ctx, c, path, url.Values{}, func(o *listedImport) {
 		for _, ingress := range o.Spec.Service.Endpoints {
-			if o.Spec.State == peerv1alpha1.StateImported && !slices.Contains(found, ingress) {
+			if o.Spec.State == "imported" && !slices.Contains(found, ingress) {
 				found = append(found, ingress)
 			}
 		}
