@@ -16,9 +16,10 @@ func TestAdmissionToComponent(t *testing.T) {
 		Namespace: map[string]string{annotation.KeyAllowPrefix + "fs": "80=ns/shop/sa/b; *=none"}, Names: []string{"fs_master", "fs"},
 		Object: model.ObjectRef{Kind: "Pod", Namespace: "shop", Name: "master-0"},
 	}
-	got := w.SelectRuleSource().FormatAdmission(setting.Admission{Call: access.Call{Port: 80, Caller: access.Caller{ID: "spiffe://td/ns/shop/sa/a"}, TrustDomain: "td"}})
-	if want := "kubectl annotate --overwrite namespace shop 'component.allow.aether.io/fs_master=80=ns/shop/sa/a ns/shop/sa/b'"; got != want {
-		t.Errorf("got %q, want %q", got, want)
+	admission := setting.Admission{Call: access.Call{Port: 80, Caller: access.Caller{ID: "spiffe://td/ns/shop/sa/a"}, TrustDomain: "td"}}
+	got := setting.MergeGrants([]setting.Grant{{Admission: admission, Source: w.SelectRuleSource()}})
+	if want := "kubectl annotate --overwrite namespace shop 'component.allow.aether.io/fs_master=80=ns/shop/sa/a ns/shop/sa/b'"; len(got) != 1 || got[0].Command != want {
+		t.Errorf("got %+v, want %q", got, want)
 	}
 }
 
