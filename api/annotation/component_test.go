@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"k8s.io/apimachinery/pkg/util/validation"
+	"k8s.io/apimachinery/pkg/api/validate/content"
 
 	"github.com/portolan-mesh/portolan/api/annotation"
 	"github.com/portolan-mesh/portolan/api/authority"
@@ -47,7 +47,7 @@ func FuzzNameComponent(f *testing.F) {
 		}
 		for _, prefix := range []string{annotation.KeyAllowPrefix, annotation.KeyDryRunPrefix, annotation.KeyRateLimitPrefix} {
 			key := annotation.FormatKey(prefix, name)
-			if errs := validation.IsQualifiedName(key); len(errs) > 0 {
+			if errs := content.IsLabelKey(key); len(errs) > 0 {
 				t.Errorf("Kubernetes rejects %s: %v", key, errs)
 			}
 			if gotPrefix, got, _ := annotation.SplitKey(key); gotPrefix != prefix || got != name {

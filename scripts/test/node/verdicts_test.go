@@ -90,6 +90,7 @@ func (s verdictScene) awaitEnd(t *testing.T, detail string) {
 
 // hideErrorsInRawTCP sends requests that all get 507 over one open connection to a raw TCP port.
 func (s verdictScene) hideErrorsInRawTCP(t *testing.T) {
+	t.Helper()
 	pod := s.addPod(t, nil)
 	s.serve(t, pod, func() int { return http.StatusInsufficientStorage })
 	raw := controlplane.Port("api", 80, 8080)
@@ -115,6 +116,7 @@ func (s verdictScene) hideErrorsInRawTCP(t *testing.T) {
 
 // refuseCallsToPodIP makes a gateway return 500 whenever its own call to a pod IP fails.
 func (s verdictScene) refuseCallsToPodIP(t *testing.T) {
+	t.Helper()
 	store := (&faultScene{cluster: s.cluster, name: "store", client: s.client}).addPod(t, map[string]string{annotation.KeyAllow: "5432=none"})
 	gateway := s.addPod(t, nil)
 	nodetest.AwaitCaptured(t, gateway, store)
@@ -137,6 +139,7 @@ func (s verdictScene) refuseCallsToPodIP(t *testing.T) {
 
 // refuseRequestsToPodIP is like refuseCallsToPodIP, for HTTP to a pod of a headless Service whose port differs from its target port.
 func (s verdictScene) refuseRequestsToPodIP(t *testing.T) {
+	t.Helper()
 	volume := (&faultScene{cluster: s.cluster, name: "volume", client: s.client}).addBackend(t, map[string]string{annotation.KeyAllow: "8080=none"})
 	s.CreateService(t, shop, "volumes", corev1.ServiceSpec{ClusterIP: corev1.ClusterIPNone, Ports: webPorts()[:1]}).SetEndpoints(t, volume)
 	proxy := s.addPod(t, nil)
@@ -165,6 +168,7 @@ func (s verdictScene) awaitConsole(t *testing.T, send func(), patterns ...string
 
 // failSomeCalls fails two of every five calls, and then none.
 func (s verdictScene) failSomeCalls(t *testing.T) {
+	t.Helper()
 	var calls, failures atomic.Int64
 	pod := s.addPod(t, nil)
 	s.serve(t, pod, func() int {
@@ -188,6 +192,7 @@ func (s verdictScene) failSomeCalls(t *testing.T) {
 
 // refuseOnTwoPorts runs every command that check prints, and then the command that explain prints for one of the ports.
 func (s verdictScene) refuseOnTwoPorts(t *testing.T) {
+	t.Helper()
 	service := s.addService(t, s.name, s.addBackend(t, nil))
 	s.awaitSuccess(t, service.Address(80))
 	other := s.addEdited(t, servingPod("auditor"), func(p *corev1.Pod) { p.Spec.ServiceAccountName = "auditor" })
@@ -234,6 +239,7 @@ func (s verdictScene) refuseOnTwoPorts(t *testing.T) {
 
 // deleteBrokenRoutes deletes a route with a missing backend, and then completes a route that some requests do not match.
 func (s verdictScene) deleteBrokenRoutes(t *testing.T) {
+	t.Helper()
 	send := s.get(t, s.addWorkingService(t, s.addBackend(t, nil)), callTimeout)
 	s.applyRule(t, controlplane.Backends(controlplane.ServiceRef("missing", 80)))
 	s.awaitFinding(t, send, "the route has a missing or unresolved backend")
@@ -256,18 +262,21 @@ func (s verdictScene) addClosedService(t *testing.T) (*controlplane.Service, *no
 }
 
 func (s verdictScene) deleteFailingService(t *testing.T) {
+	t.Helper()
 	service, _ := s.addClosedService(t)
 	service.Delete(t)
 	s.awaitEnd(t, "the service no longer exists")
 }
 
 func (s verdictScene) startLate(t *testing.T) {
+	t.Helper()
 	_, pod := s.addClosedService(t)
 	serveFaults(t, pod)
 	s.awaitEnd(t, "the port has a ready pod now")
 }
 
 func (s verdictScene) leaveMesh(t *testing.T) {
+	t.Helper()
 	s.addClosedService(t)
 	s.LabelNamespace(t, shop, annotation.KeyServices, "false")
 	s.awaitEnd(t, "the calling pod has left the mesh")

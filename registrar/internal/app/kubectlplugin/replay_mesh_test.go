@@ -156,8 +156,7 @@ func buildReplayCall(f traffic.Flow, random *rand.Rand, round uint64) traffic.Ca
 
 func (m *replayMesh) buildReading(node int, withServices bool) reading.Reading {
 	round, random := m.rounds[node].Add(1), rand.New(rand.NewPCG(uint64(node), 0))
-	r := reading.Reading{Time: time.Unix(int64(5*round), 0), ByPodSince: time.Unix(1, 0)}
-	r.Routes = &traffic.RouteCounters{Retried: []traffic.Call{}}
+	r := reading.Reading{Time: time.Unix(int64(5*round), 0), ByPodSince: time.Unix(1, 0), Routes: &traffic.RouteCounters{Retried: []traffic.Call{}}}
 	m.visitPods(node, nil, func(pod reading.Pod, w int) {
 		own := nameWorkload(w)
 		namespace, name, _ := strings.Cut(pod.Name, "/")
@@ -168,7 +167,7 @@ func (m *replayMesh) buildReading(node int, withServices bool) reading.Reading {
 			r.Calls = append(r.Calls, buildReplayCall(flow, random, round))
 		}
 		received := buildReplayCall(traffic.Flow{Service: pod.Name, Port: "8080"}, random, round)
-		r.ByPod = append(r.ByPod, received, traffic.Call{Flow: traffic.Flow{Caller: pod.Name}, Results: received.Results})
+		r.ByPod = append(r.ByPod, received, traffic.Call{Caller: pod.Name, Results: received.Results})
 	})
 	for w := 0; withServices && w < m.countWorkloads(); w++ {
 		r.Services = append(r.Services, reading.Service{

@@ -175,7 +175,7 @@ func (c *replayCluster) get(q replayQuery, format string) (out []byte, err error
 	c.requests.Add(int64(max(len(found)-1, 0) / 500)) // the further pages
 	switch {
 	case q.name != "" && len(found) == 0:
-		return nil, fmt.Errorf("Error from server (NotFound): %s %q not found", q.resource, q.name) //nolint:revive,staticcheck // kubectl's words
+		return nil, fmt.Errorf("Error from server (NotFound): %s %q not found", q.resource, q.name) // kubectl's words
 	case format == "json" && q.name != "":
 		return []byte(found[0].encode()), nil
 	case format == "json":

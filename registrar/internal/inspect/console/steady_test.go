@@ -29,11 +29,10 @@ func (p *flakyPort) poll(calls int, chance float64) string {
 		}
 	}
 	p.now = p.now.Add(pollInterval)
-	r := reading.Reading{Node: "node1", Time: p.now}
-	r.Calls = []traffic.Call{{
+	r := reading.Reading{Node: "node1", Time: p.now, Calls: []traffic.Call{{
 		Caller: "shop/web", Service: "shop/api", Port: "80", Protocol: "http",
 		Results: map[string]uint64{"200": p.calls - p.failed, "500": p.failed}, Failures: map[outcome.Failure]uint64{outcome.ServerError: p.failed},
-	}}
+	}}}
 	p.mesh.Add([]reading.Reading{r}, nil)
 	rows := buildView(&p.mesh).selectAlarms()
 	if i := slices.IndexFunc(rows, func(a attention) bool { return a.kind == diagnosis.Application }); i >= 0 {

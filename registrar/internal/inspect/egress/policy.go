@@ -5,6 +5,7 @@ import (
 	"io"
 	"maps"
 	"slices"
+	"strings"
 	"strconv"
 
 	corev1 "k8s.io/api/core/v1"
@@ -191,11 +192,11 @@ func (p Proposal) PrintYAML(w io.Writer) error {
 		if err != nil {
 			return err
 		}
-		header := "---\n"
+		header := []string{"---"}
 		for _, comment := range policy.comments {
-			header += "# " + text.SanitizeLine(comment) + "\n"
+			header = append(header, "# "+text.SanitizeLine(comment))
 		}
-		if _, err := fmt.Fprint(w, header, string(raw)); err != nil {
+		if _, err := fmt.Fprintf(w, "%s\n%s", strings.Join(header, "\n"), raw); err != nil {
 			return err
 		}
 	}

@@ -65,8 +65,10 @@ func parseLabels(text string) labels.Set {
 // addPod adds a pod of an owner such as "StatefulSet web". It is counted unless caller is empty. In labels, ~ stands for app.kubernetes.io/.
 func (s *scene) addPod(owner, caller, podLabels string) *corev1.Pod {
 	kind, name, _ := strings.Cut(owner, " ")
-	p := corev1.Pod{Namespace: "shop", Name: fmt.Sprint(name, "-", len(s.network.Pods)), Labels: parseLabels(podLabels)}
-	p.OwnerReferences = []metav1.OwnerReference{{Kind: kind, Name: name, Controller: new(true)}}
+	p := corev1.Pod{
+		Namespace: "shop", Name: fmt.Sprint(name, "-", len(s.network.Pods)), Labels: parseLabels(podLabels),
+		OwnerReferences: []metav1.OwnerReference{{Kind: kind, Name: name, Controller: new(true)}},
+	}
 	if kind == "Job" {
 		p.Labels[batchv1.JobNameLabel] = name
 	}

@@ -203,8 +203,7 @@ func (t callTarget) suggestAdmission(d endpoint, e access.Entry, call access.Cal
 func (t callTarget) formatAdmission(d endpoint, a setting.Admission) string {
 	grants := []setting.Grant{{Admission: a, Source: (*d.rule).Source}}
 	for _, number := range t.refusedPorts {
-		other := setting.Grant{Source: (*d.rule).Source}
-		other.Call = access.Call{Port: number, Caller: a.Call.Caller, TrustDomain: a.Call.TrustDomain}
+		other := setting.Grant{Source: (*d.rule).Source, Call: access.Call{Port: number, Caller: a.Call.Caller, TrustDomain: a.Call.TrustDomain}}
 		if number != a.Call.Port && !a.IsDryRun && d.transport != Plaintext && other.IsRefused() {
 			grants = append(grants, other)
 		}
@@ -231,13 +230,13 @@ func describeEntry(e access.Entry) string {
 	return quoteEntry(e.String(), e.Origin)
 }
 
-func quoteEntry(text string, origin access.Origin) string {
-	return fmt.Sprintf("%q in %s", shortenEntry(text), origin)
+func quoteEntry(entry string, origin access.Origin) string {
+	return fmt.Sprintf("%q in %s", shortenEntry(entry), origin)
 }
 
-func shortenEntry(text string) string {
-	if len(text) > maxEntryLength {
-		return text[:maxEntryLength] + "..."
+func shortenEntry(entry string) string {
+	if len(entry) > maxEntryLength {
+		return entry[:maxEntryLength] + "..."
 	}
-	return text
+	return entry
 }

@@ -10,7 +10,6 @@ import (
 
 	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/plugins/connection"
-	"github.com/portolan-mesh/portolan/registrar/internal/envoy/handover"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/bypass"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/status"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
@@ -54,7 +53,7 @@ func (f Finder) listRawGroups(s bypass.Selector, report *status.BypassReport) (g
 		}
 		for _, target := range slices.SortedFunc(maps.Keys(byTarget), compareTargets) {
 			if isSelected || target.namespace == s.Namespace {
-				groups = append(groups, group{Connections: handover.Connections{Pod: &p, Accepted: byTarget[target]}, target: target})
+				groups = append(groups, group{Pod: &p, Accepted: byTarget[target], target: target})
 			}
 		}
 	}

@@ -90,7 +90,7 @@ func (m *randomMesh) addPod(r *reading.Reading, pod string) {
 	}
 	r.Usage = append(r.Usage, usage)
 	r.ByPod = m.appendCall(m.appendCall(r.ByPod, traffic.Flow{Caller: pod}), traffic.Flow{Service: pod, Port: "8080"})
-	r.OpenByPod = append(r.OpenByPod, traffic.Call{Flow: traffic.Flow{Service: pod, Port: "5432", Protocol: "tcp"}, Open: m.IntN(3)})
+	r.OpenByPod = append(r.OpenByPod, traffic.Call{Service: pod, Port: "5432", Protocol: "tcp", Open: m.IntN(3)})
 	r.LimitedByPod = append(r.LimitedByPod, traffic.Refusal{Service: pod, Port: "8080", Count: m.round * m.Uint64N(2)})
 	r.Routes.Calls = m.appendCall(r.Routes.Calls, traffic.Flow{Caller: m.pickName(""), Service: workload, Port: "8080", Route: "/pkg.API/Get", Inbound: true})
 	if m.IntN(16) == 0 {
@@ -170,9 +170,21 @@ func renderAnswer(t *testing.T, m *Monitor, q Query) []string {
 func TestScopeKeepsAnswer(t *testing.T) {
 	t.Parallel()
 	queries := []Query{
-		{}, {By: ByCaller}, {By: ByCaller, KeepsAccounts: true}, {By: ByService}, {By: ByPod}, {Routes: true}, {Routes: true, By: ByCaller},
-		{Service: "app0"}, {Service: "app1", Port: "8080"}, {Service: "app0", Routes: true}, {Service: "app1", By: ByPod},
-		{Service: "host5"}, {Service: "host6", Port: "8080"}, {Service: "imported"}, {Service: "imported.peer"},
+		{},
+		{By: ByCaller},
+		{By: ByCaller, KeepsAccounts: true},
+		{By: ByService},
+		{By: ByPod},
+		{Routes: true},
+		{Routes: true, By: ByCaller},
+		{Service: "app0"},
+		{Service: "app1", Port: "8080"},
+		{Service: "app0", Routes: true},
+		{Service: "app1", By: ByPod},
+		{Service: "host5"},
+		{Service: "host6", Port: "8080"},
+		{Service: "imported"},
+		{Service: "imported.peer"},
 	}
 	var kept, all int
 	for seed := range uint64(16) {

@@ -2,6 +2,7 @@ package traffic
 
 import (
 	"math"
+	"slices"
 	"time"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/record/outcome"
@@ -220,8 +221,8 @@ func (m *shareMeter) findChange(now time.Time) int {
 	}
 	held, best, strongest := m.basis.findShare(), -1, float64(contradiction)
 	var later run
-	for i := len(m.runs) - 1; i >= 0; i-- {
-		later = m.runs[i].join(later)
+	for i, r := range slices.Backward(m.runs) {
+		later = r.join(later)
 		share := later.findShare()
 		tolerance := max(minTolerance, maxTolerance*min(1, burstWindow.Seconds()/now.Sub(later.start).Seconds()))
 		if isWithinTolerance(share, held, tolerance) {
@@ -270,8 +271,8 @@ func (m *shareMeter) read() Share {
 }
 
 func sumRuns(runs []run) (sum run) {
-	for i := len(runs) - 1; i >= 0; i-- {
-		sum = runs[i].join(sum)
+	for _, r := range slices.Backward(runs) {
+		sum = r.join(sum)
 	}
 	return sum
 }

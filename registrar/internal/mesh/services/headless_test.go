@@ -76,7 +76,7 @@ func TestPodPortProtocol(t *testing.T) {
 		"outside the mesh": {func(e *Engine) { e.SetRecord(newRecord("a", memberIP, "")) }, isRaw},
 		"the pod says tcp": {func(e *Engine) {
 			r := newRecord("a", memberIP, "true")
-			r.Ports = []model.PortStatus{{Port: port.Port{Number: 8080, Protocol: port.TCP}}}
+			r.Ports = []model.PortStatus{{Number: 8080, Protocol: port.TCP}}
 			e.SetRecord(r)
 		}, isRaw},
 		"another namespace disagrees": {func(e *Engine) {

@@ -74,10 +74,9 @@ func (p *podClusters) listExcesses() (out []model.Excess) {
 		effect, result = model.ShareDropped, "are raw TCP, without routes or request metrics"
 	}
 	for namespace := range p.full {
-		out = append(out, model.Excess{Namespace: namespace, Resource: podClustersResource, Effect: effect, Message: fmt.Sprintf(
-			"this node has called %d HTTP ports of its pods, and its share is now %d, so calls to its other pod IPs %s",
-			p.usage.Held(namespace), p.share, result),
-		}.WithFix("raise envoy.maxHeap"))
+		message := fmt.Sprintf("this node has called %d HTTP ports of its pods, and its share is now %d, so calls to its other pod IPs %s",
+			p.usage.Held(namespace), p.share, result)
+		out = append(out, model.Excess{Namespace: namespace, Resource: podClustersResource, Effect: effect, Message: message}.WithFix("raise envoy.maxHeap"))
 	}
 	return out
 }
