@@ -31,7 +31,7 @@ func TestWireIdleGaugesExpire(t *testing.T) {
 	job.ServeTCP(m, ":5432", serveEcho)
 	formatGauge := func(server string) string {
 		return `open_connections{reporter="source",source_namespace="default",source_service="client",destination_namespace="default",` +
-			`destination_service="` + server + `",port="",protocol="tcp"}`
+			`destination_service="` + server + `",port="5432",protocol="tcp"}`
 	}
 	awaitExpiry := func(server string) {
 		m.envoy.Eventually("the gauge of "+server+" has expired", func() bool { return !strings.Contains(m.readCallMetrics(), formatGauge(server)) })
