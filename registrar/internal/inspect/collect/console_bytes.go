@@ -16,12 +16,14 @@ import (
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/bypass"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/explain"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/traffic"
+	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
 	"github.com/portolan-mesh/portolan/registrar/internal/model"
 )
 
 // socketCensus assigns the sockets between the applications and Envoy to flows. These sockets carry only the applications' bytes.
 type socketCensus struct {
-	src *Sources
+	src           *Sources
+	lookupAddress func(netip.Addr) (services.AddressView, bool)
 	// open holds Envoy's counts of raw TCP connections, by traffic.Flow.FindPort.
 	open map[traffic.Flow]int
 	// targets caches listTargets.
@@ -39,7 +41,7 @@ type target struct {
 // addBytes adds the bytes of raw TCP, and the connections by pod, to counters that were read after start.
 func (c *Console) addBytes(counters *traffic.Counters, list connection.Lister, start time.Time) error {
 	census := socketCensus{
-		src: &c.src, open: map[traffic.Flow]int{}, targets: map[netip.AddrPort][]target{},
+		src: &c.src, lookupAddress: memoize(c.src.Kube.LookupAddress), open: map[traffic.Flow]int{}, targets: map[netip.AddrPort][]target{},
 		dialed: map[traffic.Flow]traffic.Sockets{}, accepted: map[traffic.Flow]traffic.Sockets{},
 	}
 	for _, call := range counters.Calls {
@@ -136,7 +138,7 @@ func (s *socketCensus) findFlow(p model.Pod, to netip.AddrPort, listeners []uint
 
 // listTargets returns the most specific target first.
 func (s *socketCensus) listTargets(to netip.AddrPort) (out []target) {
-	view, ok := s.src.Kube.LookupAddress(to.Addr())
+	view, ok := s.lookupAddress(to.Addr())
 	switch {
 	case ok && view.Service != nil:
 		return []target{{service: view.Service.Key.String()}}

@@ -161,8 +161,9 @@ func (c kubeCall) listRefusedPorts(recent []traffic.Recent) (numbers []uint16) {
 // a headless Service dial the target port.
 func (s *Sources) listDialedPairs(namespace string, addresses []netip.Addr) []portpair.Pair {
 	pairs := portpair.ConvertForwards(s.Kube.ListForwards(addresses))
+	findService := memoize(s.Kube.Service)
 	for i, p := range pairs {
-		if view, _ := s.Kube.Service(model.ServiceKey{Namespace: namespace, Name: p.Service}); view.Reason == services.Headless {
+		if view, _ := findService(model.ServiceKey{Namespace: namespace, Name: p.Service}); view.Reason == services.Headless {
 			pairs[i].Port = p.Target
 		}
 	}

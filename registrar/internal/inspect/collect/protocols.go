@@ -21,8 +21,9 @@ type Observer interface {
 // listUnmarkedPorts returns the sorted Service ports that this node's pods have called, and that an entry would make HTTP.
 func (s *Sources) listUnmarkedPorts() (out []status.UnmarkedPort, err error) {
 	observed, err := s.Observer.ReadObservations()
+	lookup := memoize(s.Kube.LookupAddress)
 	for at, counts := range observed {
-		for _, p := range s.findUnmarked(at) {
+		for _, p := range findUnmarked(at, lookup) {
 			p.Observation = counts
 			out = append(out, p)
 		}
@@ -41,8 +42,8 @@ func (s *Sources) listUnmarkedPorts() (out []status.UnmarkedPort, err error) {
 
 // findUnmarked returns the Service ports about which the connections to an address are evidence. For a ClusterIP, they include the
 // ports that share a pod's port with it, so that the calls to that pod's IP become HTTP too.
-func (s *Sources) findUnmarked(at netip.AddrPort) (out []status.UnmarkedPort) {
-	view, _ := s.Kube.LookupAddress(at.Addr())
+func findUnmarked(at netip.AddrPort, lookup func(netip.Addr) (services.AddressView, bool)) (out []status.UnmarkedPort) {
+	view, _ := lookup(at.Addr())
 	if view.Service == nil {
 		return listSharingPorts(view, at.Port())
 	}
@@ -52,7 +53,7 @@ func (s *Sources) findUnmarked(at netip.AddrPort) (out []status.UnmarkedPort) {
 	}
 	out = []status.UnmarkedPort{{Service: view.Service.Key.String(), Port: p.Number}}
 	for _, e := range p.Endpoints {
-		pod, _ := s.Kube.LookupAddress(e.Target.Addr())
+		pod, _ := lookup(e.Target.Addr())
 		for _, other := range listSharingPorts(pod, e.Target.Port()) {
 			if !slices.ContainsFunc(out, other.IsSamePort) {
 				out = append(out, other)
@@ -88,7 +89,7 @@ func (s *Sources) findMarking(k *explain.Kube, number uint16) *status.Marking {
 	var called []status.UnmarkedPort
 	if k.Direct {
 		for _, e := range k.Endpoints {
-			called = append(called, s.findUnmarked(e.Target)...)
+			called = append(called, findUnmarked(e.Target, s.Kube.LookupAddress)...)
 		}
 	} else if k.Service != nil && k.Service.Protocol == port.TCP.String() {
 		called = []status.UnmarkedPort{{Service: k.Service.Name, Port: number}}
