@@ -79,8 +79,9 @@ func (s accessScene) checkRenamedPods(t *testing.T) {
 	add("before", "payments", nil)
 	add("primary", "payments-primary", map[string]string{"flagger-id": "1"})
 	named := add("with-ports", "payments", map[string]string{annotation.KeyPorts: "8080,5432=tcp"})
-	// The suggested edit must not be a key for the new name, which would replace the rule.
-	if verdict, works := explainCall(t, s.node, "shop/b", podAddress(named, 8080)); works || !strings.Contains(verdict, "'"+key+"=5432="+onlyA+"; 8080=ns/shop/sa/b'") {
+	// The suggested edit must not be a key for the new name, which would replace the rule. It also covers port 5432, which has
+	// just refused the same caller.
+	if verdict, works := explainCall(t, s.node, "shop/b", podAddress(named, 8080)); works || !strings.Contains(verdict, "'"+key+"=5432="+onlyA+" ns/shop/sa/b; 8080=ns/shop/sa/b'") {
 		t.Errorf("explain: %q", verdict)
 	}
 	s.LabelNamespace(t, namespace, annotation.KeyManaged, "true")

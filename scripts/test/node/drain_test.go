@@ -67,7 +67,10 @@ func TestConnectionsEndAtTheDrainLimit(t *testing.T) {
 	wait.Within(t, readyTimeout, func() string {
 		text, err := n.StatusText(t.Context())
 		words := strings.Join(strings.Fields(text), " ")
-		for _, want := range []string{"another Envoy has replaced it", "3 port 5432 of default/payments-1", "1 port 8080 of default/payments-1", "1 port 9090 of default/payments-1"} {
+		for _, want := range []string{
+			"another Envoy has replaced it", "3 calls to port 5432 of default/payments-1", "1 call to port 8080 of default/payments-1",
+			"1 call to port 9090 of default/payments-1",
+		} {
 			if err != nil || !strings.Contains(words, want) {
 				return fmt.Sprintf("no %q in %s (%v)", want, text, err)
 			}
