@@ -207,7 +207,7 @@ func (s oldEnvoyScene) openCounted(t *testing.T) (check func(*testing.T)) {
 		wantCounts(1, 1)
 		call.connect(t)
 		wantCounts(1, 2)
-		awaitTop(t, s.node, shop, `counted .*5432 .* 2\n`)
+		awaitTop(t, s.node, shop, `counted .*5432 .* 2 +\S+\n`)
 
 		must(t, s.old.Signal(syscall.SIGSTOP))
 		startTap(t, s.node, "a")

@@ -67,8 +67,9 @@ func TestDataPlaneIsReplacedWithoutOutage(t *testing.T) {
 		// nothing waits for the old Envoy to get their listeners.
 		wait.Within(t, readyTimeout, func() string {
 			text, err := n.StatusText(t.Context())
-			if err != nil || !strings.Contains(strings.Join(strings.Fields(text), " "), "another Envoy has replaced it; requests and raw TCP connections left: ") ||
-				!strings.Contains(text, "port 5432 of default/payments-") {
+			words := strings.Join(strings.Fields(text), " ")
+			if err != nil || !strings.Contains(words, "another Envoy has replaced it; requests and raw TCP connections left: ") ||
+				!strings.Contains(words, "port 5432 of default/payments-") {
 				return fmt.Sprintf("%s (%v)", text, err)
 			}
 			return ""
