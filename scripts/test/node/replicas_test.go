@@ -41,7 +41,7 @@ func TestReplicas(t *testing.T) {
 	url, runPlugin := startConsole(t, c.node), installPlugin(t, c.node)
 
 	for args, pattern := range map[string]string{
-		"--by=pod": `(?s)\nweb-3 +\S+ +80→8080 +[0-9.]+ +100\.0 .*\nclient +\S+( +-){4} +[1-9].*\nweb-1 +\S+ +80→8080 +[0-9.]+ +0 `,
+		"--by=pod": `(?s)\nweb-3 +\S+ +80→8080 +[0-9.]+ +100\.0 .*\nclient +\S+( +-){6} +[1-9].*\nweb-1 +\S+ +80→8080 +[0-9.]+ +0 `,
 		"--routes": `\nweb +shop +80→8080 +web spec.rules\[0\] +[0-9.]+ +[0-9.]+ +[1-9][0-9.]+ +[1-9][0-9.]+ .*\n  .*retries hide failures of web`,
 	} {
 		wait.Within(t, readyTimeout, func() string {

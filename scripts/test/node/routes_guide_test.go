@@ -36,6 +36,7 @@ func TestRoutesGuide(t *testing.T) {
 		{"Set a timeout", (*guideCluster).checkTimeout},
 		{"Retry requests", (*guideCluster).checkRetry},
 		{"Combine them with a canary", (*guideCluster).checkCombined},
+		{"Headless Services", (*guideCluster).checkHeadless},
 		{"Match a gRPC method", (*guideCluster).checkMethod},
 		{"Mirror requests", (*guideCluster).checkMirror},
 		{"Route across namespaces", (*guideCluster).checkOtherNamespace},
@@ -346,6 +347,22 @@ func (g *guideCluster) checkRetry(t *testing.T) {
 			t.Errorf("%q after %d deliveries, want %+v", got, deliveries, test)
 		}
 	}
+}
+
+// checkHeadless checks that the route marks the port, and that both retries go to the dialed pod.
+func (g *guideCluster) checkHeadless(t *testing.T) {
+	t.Helper()
+	first, second := g.addPod(t, shop, "volumes-0", nil), g.addPod(t, shop, "volumes-1", nil)
+	g.serve(t, first, 8080)
+	g.serve(t, second, 8080)
+	g.CreateService(t, shop, "volumes", corev1.ServiceSpec{
+		ClusterIP: corev1.ClusterIPNone, Ports: []corev1.ServicePort{controlplane.Port("api", 8080, 8080)},
+	}).SetEndpoints(t, first, second)
+	wait.Until(t, "a request is retried twice", func() bool {
+		g.fromShop.CloseIdleConnections() // a connection from before the mark stays raw TCP
+		c := guideCall{client: g.fromShop, method: http.MethodGet, address: podAddress(second, 8080), path: g.newPath("/fail-2")}
+		return c.send(t) == "200 volumes-1" && g.countDeliveries("volumes-0", c.path) == 0
+	})
 }
 
 // checkCombined checks that the header, the weights, the timeouts and the retries do not cancel each other.
