@@ -49,6 +49,14 @@ func (s headlessScene) addStopping(t *testing.T, name string, number uint16, oth
 	}
 }
 
+// listOpenPorts returns the four ports after a number. Five consecutive ports always count as open.
+func listOpenPorts(number int32) (out []corev1.ServicePort) {
+	for n := number + 1; n < number+5; n++ {
+		out = append(out, controlplane.Port(fmt.Sprint("http-", n), n, n))
+	}
+	return out
+}
+
 // checkGracefulGRPC stops one of two servers under steady calls. Each call succeeds, and is executed once.
 func (s headlessScene) checkGracefulGRPC(t *testing.T) {
 	const number, callers = 8300, 4
@@ -62,12 +70,7 @@ func (s headlessScene) checkGracefulGRPC(t *testing.T) {
 		t.Cleanup(server.Stop)
 		servers, addresses = append(servers, server), append(addresses, resolver.Address{Addr: podAddress(p, number)})
 	}
-	// Five consecutive ports always count as open, so the client reconnects before any rule could refuse it.
-	var pool []corev1.ServicePort
-	for n := int32(number + 1); n < number+5; n++ {
-		pool = append(pool, controlplane.Port(fmt.Sprint("http-", n), n, n))
-	}
-	s.addStopping(t, "rolling", number, pool...)
+	s.addStopping(t, "rolling", number, listOpenPorts(number)...) // the client reconnects before any rule could refuse it
 	names := manual.NewBuilderWithScheme("pods")
 	names.InitialState(resolver.State{Addresses: addresses})
 	conn, err := grpc.NewClient("pods:///rolling", grpc.WithResolvers(names), grpc.WithTransportCredentials(insecure.NewCredentials()),
@@ -109,54 +112,105 @@ func (s headlessScene) checkGracefulGRPC(t *testing.T) {
 	}
 }
 
-// checkGracefulHTTP shuts down the server to which a client has an idle connection. The next request reaches the other address.
+// checkGracefulHTTP shuts down the server to which a client has an idle connection. The next POST reaches the other address, and a
+// response in progress continues.
 func (s headlessScene) checkGracefulHTTP(t *testing.T) {
 	const number = 8092
-	var servers []*http.Server
+	var listeners []net.Listener
+	resume := make(chan struct{})
 	for _, p := range s.pods {
-		server, listener := &http.Server{ReadHeaderTimeout: readyTimeout, Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		server, listener := &http.Server{ReadHeaderTimeout: readyTimeout, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path == "/paused" {
+				_ = http.NewResponseController(w).Flush()
+				select {
+				case <-resume:
+				case <-r.Context().Done():
+				}
+			}
 			_, _ = io.WriteString(w, p.Spec.Name)
 		})}, listenIn(t, p, number)
 		go func() { _ = server.Serve(listener) }()
 		t.Cleanup(func() { _ = server.Close() })
-		servers = append(servers, server)
+		listeners = append(listeners, listener)
 	}
 	s.addStopping(t, "records", number)
 	first, second := podAddress(s.pods[0], number), podAddress(s.pods[1], number)
+	closed := make(chan struct{}, 3)
 	// It dials as net.Dialer does for a name with two addresses.
-	client := &http.Client{Timeout: readyTimeout, Transport: &http.Transport{DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
+	client := &http.Client{Timeout: 2 * readyTimeout, Transport: &http.Transport{DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
 		conn, err := node.Dial(ctx, s.client.Netns, network, first)
 		if errors.Is(err, syscall.ECONNREFUSED) {
 			return node.Dial(ctx, s.client.Netns, network, second)
 		}
-		return conn, err
+		return reportedConn{conn, closed}, err
 	}}}
 	defer client.CloseIdleConnections()
-	wantServer := func(p *node.Pod) {
-		request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://records/", nil)
+	post := func(path string) (wantServer func(*node.Pod)) {
+		request, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://records"+path, strings.NewReader("record"))
 		must(t, err)
-		response, err := client.Do(request)
+		response, err := client.Do(request) //nolint:bodyclose // wantServer closes it
 		must(t, err)
-		defer response.Body.Close()
-		if body, err := io.ReadAll(response.Body); err != nil || string(body) != p.Spec.Name {
-			t.Fatalf("got %s with %q (%v), want %s", response.Status, body, err, p.Spec.Name)
+		return func(p *node.Pod) {
+			defer response.Body.Close()
+			if body, err := io.ReadAll(response.Body); err != nil || string(body) != p.Spec.Name {
+				t.Fatalf("POST %s: %s with %q (%v), want %s", path, response.Status, body, err, p.Spec.Name)
+			}
 		}
 	}
-	wantServer(s.pods[0])
-	poster := dialFrom(t, s.client, first)
-	must(t, requestOn(poster)())
-	must(t, servers[0].Shutdown(t.Context()))
+	awaitClose := func(what string) { wait.Until(t, what+" is closed", func() bool { return len(closed) > 0 }); <-closed }
+	finishPaused := post("/paused")
+	post("/")(s.pods[0])
+	must(t, listeners[0].Close())
+	awaitClose("the idle connection")
 	awaitRefused(t, s.client, first)
-	wantServer(s.pods[1])
-	awaitUnreached(t, "records")
+	post("/")(s.pods[1])
+	close(resume)
+	finishPaused(s.pods[0])
+	awaitClose("the connection of the paused response")
+}
 
-	// No client would repeat this request after a close.
-	_, err := io.WriteString(poster, "POST / HTTP/1.1\r\nHost: records\r\nContent-Length: 0\r\n\r\n")
-	must(t, err)
-	must(t, poster.SetReadDeadline(time.Now().Add(readyTimeout)))
-	if got, err := io.ReadAll(poster); err != nil || !strings.HasPrefix(string(got), "HTTP/1.1 503") {
-		t.Errorf("a POST after the stop: %q (%v), want a 503", got, err)
+// reportedConn tells when its owner closes it.
+type reportedConn struct {
+	net.Conn
+
+	closed chan<- struct{}
+}
+
+func (c reportedConn) Close() error {
+	err := c.Conn.Close()
+	if err == nil {
+		c.closed <- struct{}{}
 	}
+	return err
+}
+
+// checkEarlyRequests sends HTTP/1.1 requests to a stopped server whose port the caller's node still takes for open.
+func (s headlessScene) checkEarlyRequests(t *testing.T) {
+	const number = 8310
+	server, listener := &http.Server{ReadHeaderTimeout: readyTimeout, Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})}, listenIn(t, s.pods[0], number)
+	go func() { _ = server.Serve(listener) }()
+	t.Cleanup(func() { _ = server.Close() })
+	s.addStopping(t, "early", number, listOpenPorts(number)...)
+	// Clients repeat a GET after a close. For a POST, the 503 says that it was not executed.
+	cases := []struct {
+		method, want string
+		conn         net.Conn
+	}{{method: http.MethodGet}, {method: http.MethodPost, want: "HTTP/1.1 503 Service Unavailable"}}
+	for i := range cases {
+		cases[i].conn = dialFrom(t, s.client, podAddress(s.pods[0], number))
+		must(t, requestOn(cases[i].conn)())
+	}
+	must(t, server.Shutdown(t.Context()))
+	for _, c := range cases {
+		_, err := io.WriteString(c.conn, c.method+" / HTTP/1.1\r\nHost: early\r\nContent-Length: 0\r\n\r\n")
+		must(t, err)
+		must(t, c.conn.SetReadDeadline(time.Now().Add(readyTimeout)))
+		response, err := io.ReadAll(c.conn)
+		if got, _, _ := strings.Cut(string(response), "\r\n"); err != nil || got != c.want {
+			t.Errorf("%s after the stop: %q (%v), want %q", c.method, got, err, c.want)
+		}
+	}
+	awaitUnreached(t, "early")
 }
 
 // checkStopDuringRetry stops an application between two attempts of a route. It has executed the request, so the client must get a

@@ -65,6 +65,7 @@ func TestHeadlessService(t *testing.T) {
 	t.Run("stopped application", s.checkStoppedApplication)
 	t.Run("graceful stop of a gRPC server", s.checkGracefulGRPC)
 	t.Run("graceful stop of an HTTP/1.1 server", s.checkGracefulHTTP)
+	t.Run("requests before the port counts as closed", s.checkEarlyRequests)
 	t.Run("reused IP", s.checkReusedIP)
 	wantAlive(t, older)
 	if got := timeoutCounters(t, s.node); len(got) > 0 {

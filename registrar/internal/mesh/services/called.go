@@ -114,7 +114,8 @@ func (t *PodTable) ForgetCalled(ip netip.Addr) {
 }
 
 // PodBackends is like Backends for a pod's address, and has that pod as the only endpoint. It covers every port, because open
-// connections outlive a mark. The PodTable remembers the port, and reports its changes in Changes.PodPorts.
+// connections outlive a mark, and keeps an endpoint that is PortClosed, because the application may still serve those connections.
+// The PodTable remembers the port, and reports its changes in Changes.PodPorts.
 func (t *PodTable) PodBackends(at netip.AddrPort) (b Backends, isRouted, ok bool) {
 	a := t.engine.addresses[at.Addr()]
 	if a == nil || len(a.services) > 0 || a.called == nil && len(a.records) == 0 {
@@ -131,7 +132,9 @@ func (t *PodTable) PodBackends(at netip.AddrPort) (b Backends, isRouted, ok bool
 	a.rememberCall(at.Port(), p.Service)
 	ep, identities := EndpointView{Pod: a.called.pod, Target: at, State: MutualTLS}, []string{a.called.identity}
 	if len(a.records) > 0 {
-		ep.Pod = a.records[0].pod
+		if ep.Pod = a.records[0].pod; slices.Contains(a.records[0].closed, at) {
+			ep.State = PortClosed
+		}
 	} else if l, _ := a.findCalledListing(); !l.Meshed {
 		ep.State, identities = Plaintext, nil
 	} else if a.called.identity == "" {

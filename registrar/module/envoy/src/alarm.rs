@@ -1,5 +1,5 @@
-//! One timer for each worker, for the requests and the upstream sockets that wait. Only a link can receive a timer's event, so the
-//! alarm borrows the oldest one, and moves on when that closes.
+//! One timer for each worker, for the requests and the upstream sockets that wait, and for the links that watch a pod. Only a link
+//! can receive a timer's event, so the alarm borrows the oldest one, and moves on when that closes.
 
 use alloc::rc::Rc;
 use core::cell::Cell;
@@ -7,6 +7,7 @@ use core::time::Duration;
 
 use crate::abi::runtime::read_clock;
 use crate::exchange::Exchange;
+use crate::link::Link;
 use crate::socket::Socket;
 use crate::watchdog;
 use crate::worker::{self, Table, Worker};
@@ -18,6 +19,7 @@ pub const EVENT_FLAG: u64 = 1 << 62;
 pub struct Alarm {
     pub requests: Queue<Exchange>,
     pub sockets: Queue<Socket>,
+    pub watches: Queue<Link>,
     /// The timer's link and deadline.
     timer: Cell<Option<(u64, Duration)>>,
 }
@@ -35,7 +37,7 @@ impl<T> Default for Queue<T> {
 }
 
 impl<T> Queue<T> {
-    /// Returns the ticket. All objects of a queue must have the same delay.
+    /// Returns the ticket. The deadline must not be earlier than that of another object in the queue.
     pub fn add(&self, value: &Rc<T>, delay: Duration) -> u64 {
         let deadline = read_clock().saturating_add(delay);
         self.last_ticket.update(|last| (deadline.as_nanos() as u64).max(last.saturating_add(1)));
@@ -78,6 +80,7 @@ pub fn restart(link: u64) {
             watchdog::release(link | EVENT_FLAG);
             worker.alarm.sockets.run(worker, |socket| socket.stop_awaiting_settings());
             worker.alarm.requests.run(worker, Exchange::check_attempts);
+            worker.alarm.watches.run(worker, Link::poll_pod);
         }
     });
 }

@@ -159,6 +159,9 @@ impl Exchange {
             }
         } else {
             self.find_source(envoy);
+            if self.role == Role::Client {
+                link.watch.start(envoy, link);
+            }
             if !is_last && !envoy.has_header(Headers::Response, b"content-length") && !is_switching(envoy) {
                 response.is_read_until_close = !envoy.has_header(Headers::Response, b"transfer-encoding");
                 response.is_written_until_close = envoy.has_protocol(b"HTTP/1.0");

@@ -13,10 +13,13 @@ use crate::abi::envoy::NetworkFilter;
 use crate::abi::runtime::generate_random;
 use crate::offer::{self, Offer};
 use crate::requests::Requests;
-use crate::{alarm, stopped, watchdog, worker};
+use crate::stopped::{self, Watch};
+use crate::{alarm, watchdog, worker};
 
-/// The scheduled event that closes the connection. Any other event is the alarm's, or the ID of a socket whose timer has expired.
+/// The scheduled event that closes the connection.
 const CLOSE_EVENT: u64 = u64::MAX;
+/// The scheduled event that closes the connection if it is still obsolete.
+const OBSOLETE_EVENT: u64 = u64::MAX - 1;
 
 /// A direction of a call.
 #[derive(Clone, Copy, PartialEq)]
@@ -58,6 +61,7 @@ pub struct Link {
     forwarded: Pair<u64>,
     framing: Pair<u64>,
     pub requests: Requests,
+    pub watch: Watch,
     /// Envoy's write buffer has bytes for a client's socket, which can see that buffer only during a write.
     pub has_output: Cell<bool>,
 }
@@ -78,6 +82,7 @@ impl Link {
             forwarded: Pair::default(),
             framing: Pair::default(),
             requests: Requests::default(),
+            watch: Watch::default(),
             has_output: Cell::default(),
         })
     }
@@ -187,6 +192,21 @@ impl Link {
             envoy.close_without_flush();
         }
         is_refused
+    }
+
+    /// Closes the connection if it is obsolete. That happens in a separate event, because a close can restart the alarm.
+    pub fn poll_pod(self: &Rc<Self>) {
+        self.watch.schedule_poll(self);
+        if let Some(scheduler) = self.envoy.get().filter(|_| self.is_obsolete()).and_then(NetworkFilter::create_scheduler) {
+            scheduler.send_event(OBSOLETE_EVENT);
+        }
+    }
+
+    /// Reports whether the client's pod has stopped listening, and the kernel has got all responses.
+    fn is_obsolete(&self) -> bool {
+        self.envoy.get().is_some_and(|envoy| self.watch.is_port_closed(envoy))
+            && self.get_progress() == Some(Request::Absent)
+            && !self.has_output.get()
     }
 
     /// Runs before the next filter reads the bytes.
@@ -315,12 +335,14 @@ impl Link {
         }
     }
 
+    /// Handles a scheduled event. Any event without a constant is the alarm's, or the ID of a socket whose timer has expired.
     pub fn handle_event(&self, event: u64) {
         if event == self.id.get() | alarm::EVENT_FLAG {
             return alarm::restart(self.id.get());
         }
         let next = worker::with(|worker| worker.sockets.get(event)).map(|socket| socket.expire_timer());
-        if let Some(envoy) = self.envoy.get().filter(|_| event == CLOSE_EVENT || next == Some(Next::Close)) {
+        let is_due = event == CLOSE_EVENT || event == OBSOLETE_EVENT && self.is_obsolete() || next == Some(Next::Close);
+        if let Some(envoy) = self.envoy.get().filter(|_| is_due) {
             envoy.close_without_flush();
         }
     }
@@ -344,6 +366,7 @@ impl Link {
                 worker.links.remove(self.id.get());
                 worker.select_pairing(self.role).links.remove(self.id.get());
             });
+            self.watch.stop();
             alarm::restart(self.id.get());
         }
     }

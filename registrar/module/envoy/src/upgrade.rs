@@ -52,7 +52,7 @@ impl Upgrade {
     }
 
     fn offer_frames(&self, envoy: HttpFilter, link: &Rc<Link>) {
-        if self.role == Role::Client && envoy.has_cluster_metadata(CLUSTER_MARK.0, CLUSTER_MARK.1) {
+        if self.role == Role::Client && envoy.get_cluster_metadata(CLUSTER_MARK.0, CLUSTER_MARK.1).is_some() {
             envoy.set_typed_state(ALPN_KEY, ALPN);
         } else if self.role == Role::Server && link.can_upgrade() {
             self.set_pending(true);

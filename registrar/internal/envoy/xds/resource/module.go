@@ -30,8 +30,9 @@ const (
 	// upgradesKey is in the metadata of an HTTP cluster that keeps the client's HTTP version. The module can then replace the
 	// ALPN values of an upgrade, to offer frames.
 	upgradesKey = "upgrades"
-	// dialedPodKey is in the metadata of a cluster whose only endpoint is the pod that the client has dialed. If that pod's application
-	// has stopped, the module ends a request so that its client can send it to another pod.
+	// dialedPodKey is in the metadata of a cluster whose only endpoint is the pod that the client has dialed, and has the cluster's name.
+	// If that pod's application has stopped, the module closes idle connections, and ends a request so that its client can send it to
+	// another pod.
 	dialedPodKey = "pod"
 	// retriesKey is in the metadata of a route that sets the number of retries, so that the module knows the last attempt.
 	retriesKey = "retries"

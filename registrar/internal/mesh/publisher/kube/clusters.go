@@ -327,7 +327,10 @@ func (c *clusterTable) weighEndpoints(name string, endpoints []services.Endpoint
 }
 
 func convertEndpoint(ep services.EndpointView) resource.KubeEndpoint {
-	return resource.KubeEndpoint{Target: ep.Target, PodUID: ep.Pod.UID, PodName: ep.Pod.Name, Plaintext: ep.State == services.Plaintext}
+	return resource.KubeEndpoint{
+		Target: ep.Target, PodUID: ep.Pod.UID, PodName: ep.Pod.Name,
+		Plaintext: ep.State == services.Plaintext, IsClosed: ep.State == services.PortClosed,
+	}
 }
 
 // addTombstone lists a name for which renew builds a tombstone, so that calls fail immediately. If the cluster were removed, they

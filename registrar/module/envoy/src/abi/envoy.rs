@@ -29,6 +29,9 @@ callbacks! {
     safe fn network_filter_get_upstream_connection_id(filter: NetworkFilter) -> u64;
     safe fn network_filter_get_upstream_host_hostname(filter: NetworkFilter, name: &mut Span) -> bool;
     safe fn network_filter_get_local_address(filter: NetworkFilter, address: &mut Span, port: &mut u32) -> bool;
+    safe fn network_filter_get_cluster_host_count(
+        filter: NetworkFilter, cluster: Span, priority: u32, total: &mut usize, healthy: &mut usize, degraded: &mut usize
+    ) -> bool;
     safe fn network_filter_read_enabled(filter: NetworkFilter) -> bool;
     safe fn network_filter_enable_half_close(filter: NetworkFilter, is_enabled: bool);
     safe fn network_filter_write(filter: NetworkFilter, bytes: Span, is_last: bool);
@@ -170,6 +173,12 @@ impl NetworkFilter {
         let mut port = 0;
         let address = copy_result(|address| network_filter_get_local_address(self, address, &mut port))?;
         Some((address, port))
+    }
+
+    /// Reports whether a cluster exists, and has a host with the status DEGRADED.
+    pub fn has_degraded_host(self, cluster: &[u8]) -> bool {
+        let mut degraded = 0;
+        network_filter_get_cluster_host_count(self, Span::new(cluster), 0, &mut 0, &mut 0, &mut degraded) && degraded > 0
     }
 
     pub fn is_reading(self) -> bool {

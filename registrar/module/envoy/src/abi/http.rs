@@ -104,9 +104,9 @@ impl HttpFilter {
         http_get_body_size(self, body)
     }
 
-    pub fn has_cluster_metadata(self, namespace: &[u8], key: &[u8]) -> bool {
+    pub fn get_cluster_metadata(self, namespace: &[u8], key: &[u8]) -> Option<Vec<u8>> {
         const CLUSTER: u32 = 2;
-        http_get_metadata_string(self, CLUSTER, Span::new(namespace), Span::new(key), &mut { Span::EMPTY })
+        copy_result(|value| http_get_metadata_string(self, CLUSTER, Span::new(namespace), Span::new(key), value))
     }
 
     pub fn get_route_number(self, namespace: &[u8], key: &[u8]) -> Option<f64> {
