@@ -115,10 +115,8 @@ func (e *Engine) TargetPorts(ips []netip.Addr) []uint16 {
 					}
 				}
 			}
-			for _, p := range e.Pods.listPodPorts(a) {
-				if p.IsHTTP() {
-					out = append(out, p.Number)
-				}
+			for _, p := range e.Pods.listHTTPPorts(a) {
+				out = append(out, p.Number)
 			}
 		}
 	}
@@ -156,8 +154,12 @@ func appendForwards(forwards []model.Forward, s *model.KubeService, slice *model
 	if s == nil {
 		return forwards
 	}
+	known := make(map[model.Forward]bool, len(forwards)) // a port range has thousands
+	for _, f := range forwards {
+		known[f] = true
+	}
 	for _, f := range listSliceForwards(s, slice) {
-		if !slices.Contains(forwards, f) {
+		if !known[f] {
 			forwards = append(forwards, f)
 		}
 	}

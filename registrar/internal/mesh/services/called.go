@@ -127,6 +127,9 @@ func (t *PodTable) PodBackends(at netip.AddrPort) (b Backends, isRouted, ok bool
 	}
 	p, isListed := t.FindPodPort(at)
 	if !isListed {
+		if !t.admitUnlisted(a, at.Port()) {
+			return Backends{}, false, false
+		}
 		p.Service = a.findFormerService(at.Port())
 	}
 	a.rememberCall(at.Port(), p.Service)
@@ -141,6 +144,22 @@ func (t *PodTable) PodBackends(at netip.AddrPort) (b Backends, isRouted, ok bool
 		identities = t.listIdentities(serviceOf(l.slice))
 	}
 	return Backends{Service: p.Service, At: at, Protocol: p.Protocol, Identities: identities, Endpoints: []EndpointView{ep}}, p.Routed, true
+}
+
+// maxUnlisted limits the ports that get backends although this process has never seen a headless Service lead to them. After a
+// restart, Envoy requests every pod's port that it has ever called. Nearly all such addresses now belong to other pods, but a few
+// may have connections that have outlived their Service.
+const maxUnlisted = 256
+
+// admitUnlisted reports whether a port to which no headless Service leads gets backends.
+func (t *PodTable) admitUnlisted(a *address, number uint16) bool {
+	if a.called != nil {
+		if _, isKnown := a.called.ports[number]; isKnown {
+			return true
+		}
+	}
+	t.unlisted++
+	return t.unlisted <= maxUnlisted
 }
 
 func (t *PodTable) listIdentities(key model.ServiceKey) []string {
@@ -171,8 +190,8 @@ func (t *PodTable) listPodEntries(ip netip.Addr, a *address) []entry {
 	if t.hasDeparted(ip) {
 		return entries
 	}
-	for _, p := range t.listPodPorts(a) {
-		if p.IsHTTP() && !slices.Contains(closed, p.Number) && !slices.Contains(port.Uncallable(), p.Number) {
+	for _, p := range t.listHTTPPorts(a) {
+		if !slices.Contains(closed, p.Number) && !slices.Contains(port.Uncallable(), p.Number) {
 			a.rememberCall(p.Number, p.Service)
 			entries = append(entries, entry{port: p.Number, destination: model.ToServiceHTTP})
 		}

@@ -27,6 +27,9 @@ type Changes struct {
 	Endpoints int
 }
 
+// portsPerEndpoint is how many ports of a headless Service's pod count as one of Changes.Endpoints.
+const portsPerEndpoint = 10
+
 // Port is a ClusterIP and port, and the Service that has or had it.
 type Port struct {
 	At      netip.AddrPort
@@ -70,7 +73,9 @@ func (e *Engine) TakeChanges() Changes {
 		}
 		out.PodPorts = a.appendCalledPorts(out.PodPorts, ip)
 		for _, l := range a.listings {
-			e.Pods.touchHeadless(serviceOf(l.slice))
+			if e.Pods.touchHeadless(serviceOf(l.slice)); l.slice.Headless && len(a.records) > 0 {
+				out.Endpoints += len(l.slice.Ports) / portsPerEndpoint
+			}
 		}
 		diffEntries(out.Destinations, ip, a.reported, entries)
 		e.setReported(a, entries, namespace)

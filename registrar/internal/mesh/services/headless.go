@@ -17,6 +17,8 @@ type PodTable struct {
 	departed map[netip.Addr]struct{}
 	// changedHeadless collects Changes.Headless.
 	changedHeadless map[model.ServiceKey]struct{}
+	// unlisted counts towards maxUnlisted.
+	unlisted int
 }
 
 func newPodTable(e *Engine) *PodTable {
@@ -117,6 +119,22 @@ func (t *PodTable) listPodPorts(a *address) (out []PodPort) {
 		}
 	}
 	return out
+}
+
+// listHTTPPorts returns those of listPodPorts that are HTTP. It is cheap for a Service without marks, which may have a port range.
+func (t *PodTable) listHTTPPorts(a *address) []PodPort {
+	if !slices.ContainsFunc(a.listings, func(l listing) bool { return t.hasMark(t.engine.services[serviceOf(l.slice)]) }) {
+		return nil
+	}
+	return slices.DeleteFunc(t.listPodPorts(a), func(p PodPort) bool { return !p.IsHTTP() })
+}
+
+// hasMark reports whether s is a headless Service that marks any port as HTTP. s may be nil.
+func (t *PodTable) hasMark(s *model.KubeService) bool {
+	return t.isHeadless(s) && slices.ContainsFunc(s.Ports, func(p model.ServicePort) bool {
+		protocol, _ := t.engine.chooseProtocol(s.Key, p)
+		return protocol.Class() == port.ClassHTTP
+	})
 }
 
 // readMarks returns what one Service says about a pod's port.

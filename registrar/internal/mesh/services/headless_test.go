@@ -1,6 +1,7 @@
 package services
 
 import (
+	"fmt"
 	"net/netip"
 	"slices"
 	"testing"
@@ -150,6 +151,8 @@ func TestOpenConnectionsKeepTheirPod(t *testing.T) {
 	e := newMember()
 	e.Apply(Batch{DeletedServices: []model.ServiceKey{serviceKey("db")}})
 	checkPodBackends(t, e, "db a mtls")
+	e.SetRecord(newRecord("a", memberIP, "closed=8080"))
+	checkPodBackends(t, e, "db a port-closed")
 	e.DeleteRecord("a")
 	checkPodBackends(t, e, "db a mtls")
 	e.SetRecord(newRecord("a", memberIP, ""))
@@ -181,5 +184,39 @@ func TestReusedAddress(t *testing.T) {
 			checkPodBackends(t, e, "db b mtls")
 			checkDestinations(t, e, destinations{memberIP + ":0": model.ToPod, memberAt: model.ToServiceHTTP})
 		})
+	}
+}
+
+// After a restart, Envoy requests all pods' ports that it has ever called. Only a few of those at other pods get backends, and a
+// listed port always does.
+func TestFormerPortsAreLimited(t *testing.T) {
+	t.Parallel()
+	e, served := newMember(), 0
+	for number := range uint16(2 * maxUnlisted) {
+		if _, _, ok := e.Pods.PodBackends(netip.AddrPortFrom(netip.MustParseAddr(memberIP), 10000+number)); ok {
+			served++
+		}
+	}
+	if served != maxUnlisted {
+		t.Errorf("%d unlisted ports have backends, want %d", served, maxUnlisted)
+	}
+	checkPodBackends(t, e, "db a mtls")
+	e.Apply(Batch{DeletedServices: []model.ServiceKey{serviceKey("db")}})
+	checkPodBackends(t, e, "db a mtls")
+}
+
+// A headless Service with a port range counts as much work, so that its changes are paced.
+func TestHeadlessPortRangeIsPaced(t *testing.T) {
+	t.Parallel()
+	e, s, slice := newEngine(), newService("db", ""), newSlice("db-1", newEndpoint("a", memberIP))
+	for number := range uint16(5000) {
+		s.Ports = append(s.Ports, model.ServicePort{Name: fmt.Sprint("rtp-", number), Number: 10000 + number})
+	}
+	slice.Headless, slice.Ports = true, s.Ports
+	e.SetRecord(newRecord("a", memberIP, "true"))
+	setServices(e, s)
+	setSlices(e, slice)
+	if got := e.TakeChanges().Endpoints; got < 500 {
+		t.Errorf("the change counts as %d endpoints", got)
 	}
 }
