@@ -34,8 +34,11 @@ func (d *daemon) closeDepartedCalls(ctx context.Context) {
 		}
 		failed = err != nil
 		d.publisher.Kube().EndDepartures(closed)
-		// A client that reads nothing keeps its departure urgent, and must not keep the registrar busy.
-		sleep.For(ctx, 10*time.Since(last))
+		pause := time.Since(last)
+		if len(closed) == 0 { // a client that reads nothing keeps its departure urgent, and must not keep the registrar busy
+			pause *= 10
+		}
+		sleep.For(ctx, pause)
 	}
 }
 

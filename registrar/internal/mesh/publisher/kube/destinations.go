@@ -32,6 +32,8 @@ type destinationState struct {
 	written bool
 	// pending holds the changes for the next write. It is nil if that write must replace all entries.
 	pending map[netip.AddrPort]model.Destination
+	// writing holds the changes of the write in progress.
+	writing map[netip.AddrPort]model.Destination
 	// complete is set once all entries were written, until a write fails or the watch stops.
 	complete bool
 	// changed is closed and replaced when complete is set.
@@ -64,7 +66,7 @@ func (p *Publisher) writeDestinations(ctx context.Context) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	d := &p.destinations
-	if err != nil {
+	if d.writing = nil; err != nil {
 		if d.err == nil {
 			p.log.Error("cannot write the destination map; retrying", "error", err)
 		}
@@ -123,6 +125,7 @@ func (p *Publisher) planWrite(ctx context.Context) func() error {
 			delete(immediate, at)
 		}
 	}
+	d.writing = immediate
 	return func() error {
 		if err := p.cfg.Destinations.Update(immediate); err != nil || len(opened) == 0 {
 			return err

@@ -125,8 +125,10 @@ func (p *Publisher) ListDepartures() (addresses []netip.Addr, isUrgent bool) {
 // lacksDeparture reports whether the kernel may still capture one of a departed pod's ports as HTTP.
 func (d *destinationState) lacksDeparture(departure services.Departure) bool {
 	return d.used && (!d.complete || slices.ContainsFunc(departure.Ports, func(number uint16) bool {
-		_, isPending := d.pending[netip.AddrPortFrom(departure.Address, number)]
-		return isPending
+		at := netip.AddrPortFrom(departure.Address, number)
+		_, isPending := d.pending[at]
+		_, isBeingWritten := d.writing[at]
+		return isPending || isBeingWritten
 	}))
 }
 

@@ -79,8 +79,25 @@ func TestDepartureWaitsForDestinationMap(t *testing.T) {
 	if got, _ := p.ListDepartures(); len(got) > 0 || kernel[at] != model.ToServiceHTTP {
 		t.Errorf("before the write: departures %v, destinations %v", got, kernel)
 	}
+	p.cfg.Destinations = watchedDestinations{kernel, func() {
+		if got, _ := p.ListDepartures(); len(got) > 0 {
+			t.Errorf("during the write: departures %v", got)
+		}
+	}}
 	p.writeDestinations(t.Context())
 	if got, _ := p.ListDepartures(); len(got) != 1 || kernel[at] != model.NotCaptured {
 		t.Errorf("after the write: departures %v, destinations %v", got, kernel)
 	}
+}
+
+// watchedDestinations calls a function before each update.
+type watchedDestinations struct {
+	memoryDestinations
+
+	before func()
+}
+
+func (d watchedDestinations) Update(changes map[netip.AddrPort]model.Destination) error {
+	d.before()
+	return d.memoryDestinations.Update(changes)
 }
