@@ -24,6 +24,9 @@ func (m *Manager) nameStoredPods(ctx context.Context) {
 			continue
 		}
 		w, err := m.cfg.Workloads.Lookup(ctx, p.Namespace, p.Name, cmp.Or(p.RuntimeUID, p.UID))
+		if err != nil {
+			m.log.Warn("pod keeps its shared name until it is replaced", "pod", p.Namespace+"/"+p.Name, "error", err)
+		}
 		m.table.update(p.Key, func(a *attachment) {
 			if err == nil {
 				a.learnComponent(w)
