@@ -23,6 +23,20 @@ func TestAdmissionToComponent(t *testing.T) {
 	}
 }
 
+// A caller that Flagger's primary has refused is also admitted to the canary, whose key the primary reads.
+func TestAdmissionToComponentOfPrimary(t *testing.T) {
+	t.Parallel()
+	w := setting.Workload{
+		Namespace: map[string]string{annotation.KeyAllowPrefix + "web": "80=none"}, Names: []string{"web-primary_api", "web_api", "web-primary", "web"},
+		Object: model.ObjectRef{Kind: "Pod", Namespace: "shop", Name: "web-primary-0"},
+	}
+	admission := setting.Admission{Call: access.Call{Port: 80, Caller: access.Caller{ID: "spiffe://td/ns/shop/sa/a"}, TrustDomain: "td"}}
+	got := setting.MergeGrants([]setting.Grant{{Admission: admission, Source: w.SelectRuleSource()}})
+	if want := "kubectl annotate --overwrite namespace shop component.allow.aether.io/web_api=80=ns/shop/sa/a"; len(got) != 1 || got[0].Command != want {
+		t.Errorf("got %+v, want %q", got, want)
+	}
+}
+
 func TestUnusedComponentKey(t *testing.T) {
 	t.Parallel()
 	const write = "if the key is for them, write "

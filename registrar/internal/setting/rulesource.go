@@ -130,7 +130,8 @@ func (s *RuleSource) chooseName(deciding string) string {
 	isShared := len(components) > 0 && (len(names) == 0 || strings.HasPrefix(names[0], annotation.CutComponent(components[0])))
 	switch {
 	case isShared && !annotation.IsComponentName(deciding):
-		return components[0]
+		// Flagger's primary reads the key of its canary, and must keep sharing one with it.
+		return components[max(0, slices.IndexFunc(components, func(c string) bool { return annotation.CutComponent(c) == deciding }))]
 	case deciding != "":
 		return deciding
 	}

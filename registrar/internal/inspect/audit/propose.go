@@ -59,7 +59,15 @@ func (r Report) Propose(now time.Time, kubectlFlags ...string) []Proposal {
 	})
 	for _, d := range ordered {
 		d.warnOfComponentKeys()
-		d.addCommand(kubectlFlags)
+		known := len(d.Problems)
+		if d.addCommand(kubectlFlags); d.shared != nil && len(d.Problems) > known { // the shared key would open the same path
+			d.shared.incomplete = append(d.shared.incomplete, d.Service)
+		}
+	}
+	for _, d := range ordered {
+		if len(d.incomplete) > 0 {
+			d.addProblem("this depends on the incomplete proposal for %s", text.JoinNames(sortDistinct(d.incomplete)))
+		}
 	}
 	all.warnOfGaps(r.Routes)
 	proposals := make([]Proposal, len(ordered))
@@ -77,9 +85,11 @@ type draft struct {
 	ports       []portDraft
 	// rule is nil if the callers do not fit into a rule.
 	rule access.Rule
-	// isShared is set for a component whose shared name gets a key. That key would open it to the callers of the other components,
+	// shared is set for a component whose shared name gets a key. That key would open it to the callers of the other components,
 	// so it needs its own key even if nobody has called it.
-	isShared bool
+	shared *draft
+	// incomplete names the components whose problems also affect this rule.
+	incomplete []string
 }
 
 // buildRule sets the rule for the callers that got through.
@@ -108,7 +118,7 @@ func (d *draft) parseRule(entries []string) {
 func (d *draft) addCommand(kubectlFlags []string) {
 	hasPassed := slices.ContainsFunc(d.ports, func(p portDraft) bool { return len(p.passed) > 0 })
 	switch {
-	case d.rule == nil || !hasPassed && !hasCallers(d.rule) && !d.isShared:
+	case d.rule == nil || !hasPassed && !hasCallers(d.rule) && d.shared == nil:
 		return
 	case !authority.ValidLabel(d.Namespace) || !annotation.ValidName(d.Service):
 		d.addProblem("%.100q cannot be part of a Namespace's key; write %s on the pods", d.service.String(), annotation.KeyAllow)

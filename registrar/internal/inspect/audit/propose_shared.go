@@ -57,23 +57,54 @@ func (all drafts) addSharedKeys(ordered []*draft) (added []*draft) {
 // coverComponents adds the components' rules to the rule for their shared name.
 func (d *draft) coverComponents(parts []*draft) {
 	rules := []access.Rule{d.rule}
-	var incomplete []string
 	for _, part := range parts {
 		if len(part.Problems) > 0 {
-			incomplete = append(incomplete, part.Service)
+			d.incomplete = append(d.incomplete, part.Service)
 		}
 		for _, warning := range part.Warnings {
 			d.warnOnce(warning)
 		}
 		d.Components, d.Since, rules = append(d.Components, part.Service), pickLater(d.Since, part.Since), append(rules, part.rule)
-		part.isShared = true
+		part.shared = d
 		part.reviewSharedCallers(d.service)
 	}
-	if len(incomplete) > 0 {
-		d.addProblem("this depends on the incomplete proposal for %s", text.JoinNames(incomplete))
-	}
 	if d.rule != nil {
+		d.reviewPlainPods(parts)
 		d.parseRule(uniteRules(rules))
+	}
+}
+
+// reviewPlainPods reports the components' callers that the shared key also admits to pods without a component, which read no other key.
+func (d *draft) reviewPlainPods(parts []*draft) {
+	if findMainName(d.service.Keys) == "" {
+		return
+	}
+	var added, opened []string
+	for _, part := range parts {
+		for _, p := range part.service.Ports {
+			if !slices.ContainsFunc(d.service.Ports, func(own Port) bool { return own.Number == p.Number }) {
+				continue
+			}
+			for _, seen := range p.Callers {
+				call := access.Call{Port: p.Number, Caller: seen.Caller, TrustDomain: d.trustDomain}
+				if !seen.GotThrough() || d.rule.Decide(call).Result != access.Refused {
+					continue
+				}
+				name := fmt.Sprintf("%.100s on port %d", seen.Caller.Format(d.trustDomain), p.Number)
+				if slices.ContainsFunc(d.service.Rules, func(r Rules) bool { return r.Rule.Decide(call).Result == access.Refused }) {
+					opened = append(opened, name)
+				} else {
+					added = append(added, name)
+				}
+			}
+		}
+	}
+	const fix = "give those pods the label app.kubernetes.io/component"
+	if len(opened) > 0 {
+		d.addProblem("this admits callers that the pods without a component refuse now: %s; %s", text.JoinNames(sortDistinct(opened)), fix)
+	}
+	if len(added) > 0 {
+		d.warnOnce(fmt.Sprintf("this also admits the components' callers to the pods without a component: %s; %s", text.JoinNames(sortDistinct(added)), fix))
 	}
 }
 

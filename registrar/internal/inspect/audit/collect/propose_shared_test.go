@@ -95,3 +95,35 @@ func TestProposeDuringUpgrade(t *testing.T) {
 		t.Errorf("beside a node of v0.6.0: %s", diff)
 	}
 }
+
+// The shared key is not ready if it opens a path that a component refuses now.
+func TestSharedKeyOpensNoPath(t *testing.T) {
+	t.Parallel()
+	filer := newComponent(t, "fs", "filer", "")
+	filer.Access = newPod(t, "filer", "8080=mesh; 8080 /admin=ns/shop/sa/ops", "8080=mesh; 8080 /api=mesh").Access
+	f := newFacts("node1", filer)
+	f.addRequests(filer, "web", "/")
+	call := callFrom("web", "8080")
+	count := f.Calls[call]
+	call.DestinationService = "fs_filer"
+	f.Calls = metrics.InboundCounts{call: count}
+	got := f.BuildReport("").Propose(noon())
+	if !strings.Contains(fmt.Sprint(got[1].Problems), "the current rule refuses") || !strings.Contains(fmt.Sprint(got[0].Problems), "incomplete proposal for fs_filer") {
+		t.Errorf("got %q", describeProposals(got))
+	}
+}
+
+// Pods without a component have only the shared key, so it must not silently open them to the components' callers.
+func TestSharedKeyAndPlainPods(t *testing.T) {
+	t.Parallel()
+	for rule, isProblem := range map[string]bool{"": false, "8080=ns/shop/sa/ops": true} {
+		f := newFacts("node1", newComponent(t, "fs", "worker", ""), newComponent(t, "fs", "", rule))
+		f.addCall("ops", "fs", "8080")
+		f.addCall("web", "fs_worker", "8080")
+		shared := f.BuildReport("").Propose(noon())[0]
+		const caller = "ns/shop/sa/web on port 8080"
+		if strings.Contains(fmt.Sprint(shared.Problems), caller) != isProblem || strings.Contains(fmt.Sprint(shared.Warnings), caller) == isProblem {
+			t.Errorf("with the rule %q: problems %q, warnings %q", rule, shared.Problems, shared.Warnings)
+		}
+	}
+}
