@@ -45,6 +45,11 @@ const uncounted = `
 ---
 {apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: b}, spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: edge, port: 80}]}]}}
 ---
+{apiVersion: v1, kind: Service, metadata: {name: migrating}, spec: {ports: [{port: 80}]}}
+---
+{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: migrating, labels: {kubernetes.io/service-name: migrating}},
+  addressType: IPv4, ports: [{port: 8080}], endpoints: [{addresses: [10.244.0.9]}, {addresses: [192.0.2.79]}]}
+---
 {apiVersion: federation.aether.io/v1alpha1, kind: ImportedService, metadata: {name: a},
   spec: {peer: b, id: a, state: imported, service: {endpoints: [{address: 203.0.113.1, port: 15443}, {address: gw.test, port: 16443}]}}}
 ---
@@ -94,7 +99,7 @@ func TestAPIServer(t *testing.T) {
 	standard := s.observe(t).Propose(network)
 	if diff := cmp.Diff([]string{
 		"namespaces <none>", "10.96.0.10/32 53/TCP 53/UDP", "192.0.2.1/32 2001:db8::1/128 443/TCP", "192.0.2.50/32 192.0.2.51/32 5432/TCP",
-		"192.0.2.70/32 192.0.2.71/32 192.0.2.72/32 8080/TCP", "198.51.100.1/32 8125/UDP", "203.0.113.1/32 15443/TCP", "16443/TCP",
+		"192.0.2.70/32 192.0.2.71/32 192.0.2.72/32 192.0.2.79/32 8080/TCP", "198.51.100.1/32 8125/UDP", "203.0.113.1/32 15443/TCP", "16443/TCP",
 	}, formatRules(standard.Policies...)); diff != "" {
 		t.Error(diff)
 	}

@@ -141,6 +141,9 @@ func (o Observation) Propose(network kubectl.Network) Proposal {
 		if allowed, ok := p.listAllowed(g); ok {
 			p.noteWindow(g)
 			p.noteStart(g)
+			if g.hasJobs() {
+				p.notes.add("%s: the policy also restricts later Jobs with the same labels, such as a chart's hooks", g.caller)
+			}
 			p.notePolicies(g, network.Policies)
 			policies = append(policies, allowed.buildPolicies(o.Query.Namespace, g, o.Cilium)...)
 		}
@@ -233,7 +236,8 @@ func (p proposer) noteStart(g *group) {
 // notePolicies warns of other egress policies, because a call passes if any policy allows it.
 func (p proposer) notePolicies(g *group, policies []networkingv1.NetworkPolicy) {
 	for _, other := range policies {
-		if !strings.HasPrefix(other.Name, namePrefix) && slices.Contains(other.Spec.PolicyTypes, networkingv1.PolicyTypeEgress) && g.overlaps(&other.Spec.PodSelector) {
+		isReplaced := other.Name == g.name && !p.Cilium
+		if !isReplaced && slices.Contains(other.Spec.PolicyTypes, networkingv1.PolicyTypeEgress) && g.overlaps(&other.Spec.PodSelector) {
 			p.notes.add("NetworkPolicy %s: selects the same pods, which may then make the calls that either policy allows", other.Name)
 		}
 	}

@@ -287,7 +287,8 @@ func TestSelectors(t *testing.T) {
 		t.Error(diff)
 	}
 	wantMessages(t, p.Omitted, "bare (like any new pod), twin (like StatefulSet other): the selector would also match other pods")
-	wantMessages(t, p.Warnings, "192.0.2.1: allowed by address", "StatefulSet other, StatefulSet plain: no policy", "gone: no policy, because no pod is left")
+	wantMessages(t, p.Warnings, "192.0.2.1: allowed by address", "StatefulSet other, StatefulSet plain: no policy",
+		"backup: the policy also restricts later Jobs", "gone: no policy, because no pod is left")
 
 	if err := s.Query.SetWorkload("fs_filer"); err != nil {
 		t.Fatal(err)
@@ -366,9 +367,11 @@ func TestWarnings(t *testing.T) {
 		"web: observed without a gap for less than an hour": func(s *scene) {
 			s.report.Coverage.Pods["shop/web-0"] = model.CountedPod{Caller: "web", Since: now.Add(-time.Minute)}
 		},
-		"web: observed without a gap for 3 hours": func(s *scene) { s.report.Since = now.Add(-3 * time.Hour) },
-		"web: observed without a gap for 1 hour,": func(s *scene) { s.Query.Since = time.Hour },
-		"web: started before the observed period": func(s *scene) { startPod(&s.network.Pods[0], now.Add(-25*time.Hour)) },
+		"web: observed without a gap for 3 hours":                            func(s *scene) { s.report.Since = now.Add(-3 * time.Hour) },
+		"web: observed without a gap for 1 hour,":                            func(s *scene) { s.Query.Since = time.Hour },
+		"web: started before the observed period":                            func(s *scene) { startPod(&s.network.Pods[0], now.Add(-25*time.Hour)) },
+		"NetworkPolicy portolan-outside-web.0badcafe: selects the same pods": func(s *scene) { addPolicy(s, namePrefix+"web.0badcafe", "web") },
+		"web: the policy also restricts later Jobs":                          func(s *scene) { s.network.Pods[0].Labels["batch.kubernetes.io/job-name"] = "web-1" },
 		"NetworkPolicy mine: selects the same pods": func(s *scene) {
 			addPolicy(s, "mine", "web")
 			addPolicy(s, "unrelated", "db")

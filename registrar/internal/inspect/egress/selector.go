@@ -178,11 +178,13 @@ func countWith(members []member, key string) (n int) {
 	return n
 }
 
+func (g *group) hasJobs() bool { return countWith(g.members, batchv1.JobNameLabel) > 0 }
+
 // nameGroups names each group after its caller. Groups that would have the same name get a hash of what distinguishes them.
 func nameGroups(groups []*group) {
 	uses := map[string]int{}
 	for _, g := range groups {
-		if g.name = namePrefix + authority.ToLabel(g.caller); countWith(g.members, batchv1.JobNameLabel) > 0 {
+		if g.name = namePrefix + authority.ToLabel(g.caller); g.hasJobs() {
 			g.name += ".jobs"
 		}
 		uses[g.name]++

@@ -51,7 +51,8 @@ type Ingress struct {
 	Port    uint16 `json:"port"`
 }
 
-// ReadNetwork returns the Network of a namespace, with the Services of any namespace for which keep or IsUncounted is true.
+// ReadNetwork returns the Network of a namespace, with the Services of any namespace for which keep or IsUncounted is true, or whose
+// endpoints are written by hand.
 func (c *Cluster) ReadNetwork(ctx context.Context, namespace string, keep func(*corev1.Service) bool) (n Network, err error) {
 	scope := "/namespaces/" + url.PathEscape(namespace)
 	var all errgroup.Group
@@ -104,7 +105,7 @@ func (c *Cluster) listRoutedServices(ctx context.Context, keep func(*corev1.Serv
 	}
 	err = visitObjects(ctx, c, "/api/v1/services", url.Values{}, func(s *corev1.Service) {
 		key := model.ServiceKey{Namespace: s.Namespace, Name: s.Name}
-		if isUncounted := backends[key] || manual[key] && len(s.Spec.Selector) > 0; isUncounted || keep(s) {
+		if isUncounted := backends[key] || manual[key] && len(s.Spec.Selector) > 0; isUncounted || manual[key] || keep(s) {
 			found = append(found, RoutedService{Service: *s, IsUncounted: isUncounted})
 		}
 	})
