@@ -108,6 +108,9 @@ func (s headlessScene) checkTools(t *testing.T) {
 		if strings.Contains(out, "raw TCP") || strings.Contains(out, "no recent call") {
 			t.Errorf("explain misses the requests to %s: %s", target, out)
 		}
+		if !strings.Contains(out, "reconnect --outdated -n shop") {
+			t.Errorf("explain misses the older connection to %s: %s", target, out)
+		}
 	}
 	awaitRegistrarOutput(t, s.node, "explain --verbose shop/client "+podAddress(s.pods[0], 5432), 0, "raw TCP, because port 81 of the Service peers ")
 	awaitRegistrarOutput(t, s.node, "status", 0, `shop/peers - by pod IP 80=http, 81=tcp`)
@@ -229,7 +232,8 @@ func (s headlessScene) checkReusedIP(t *testing.T) {
 	service.SetEndpoints(t)
 	for _, conn := range []net.Conn{used, spare} {
 		must(t, conn.SetReadDeadline(time.Now().Add(readyTimeout)))
-		if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
+		// The application stops first. If the node learns of that in time, it closes the used connection as the application would.
+		if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) && (conn != used || !errors.Is(err, io.EOF)) {
 			t.Errorf("an idle connection to the deleted pod: %v, want a reset", err)
 		}
 	}

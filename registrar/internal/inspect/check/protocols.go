@@ -67,7 +67,7 @@ func explainUnusedEntry(namespace string, entry annotation.PortSelector, service
 		for _, p := range s.Ports {
 			switch {
 			case !ok || !entry.Matches(name, p.Name, p.Port):
-			case !s.Carried && !s.Headless:
+			case !s.Carried && !s.Headless && !p.SharesHeadless:
 				why = s.Reason.WithEffect("the mesh does not carry " + name)
 			case p.Protocol == port.TCP.String() && p.Overruled != "":
 				why = model.Problem{Cause: fmt.Sprintf("port %d of %s is %s", p.Port, name, p.Overruled)}

@@ -33,10 +33,12 @@ func TestHTTPPortEntries(t *testing.T) {
 	services := []status.KubeService{
 		{Service: "shop/web", Carried: true, Ports: []status.KubeServicePort{{Port: 80, Protocol: "http"}, {Port: 81, Protocol: "tcp"}}},
 		{Service: "shop/db", Reason: model.Problem{Cause: "it is headless"}, Ports: []status.KubeServicePort{{Port: 80}}},
+		{Service: "shop/direct", Ports: []status.KubeServicePort{{Port: 80, Protocol: "http", SharesHeadless: true}}},
 	}
 	const unused = ` in config.aether.io/http-ports has no effect, because `
 	for _, tt := range []struct{ namespace, entry, want string }{
 		{"shop", "web:80", "ok"},
+		{"shop", "direct:80", "ok"},
 		{"shop", "web:99999", "FAILED: shop: config.aether.io/http-ports"},
 		{"shop", "web:8080", `warning: shop: "web:8080"` + unused + "it matches no Service port"},
 		{"shop", "web:81", `warning: shop: "web:81"` + unused + "port 81 of web is marked as raw TCP"},

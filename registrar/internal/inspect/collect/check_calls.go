@@ -36,17 +36,34 @@ func findFlowsWithPods(recent []traffic.Recent, lookup func(model.ServiceKey) (s
 	hasPods := map[traffic.Flow]bool{}
 	for _, r := range recent {
 		number, err := port.ParseNumber(r.Port)
-		if err != nil || r.Failed == 0 || r.Peer != "" {
+		if err != nil || r.RecallFailures().Failed == 0 || r.Peer != "" {
 			continue
 		}
 		namespace, name, _ := strings.Cut(r.Service, "/")
 		key := model.ServiceKey{Namespace: namespace, Name: name}
 		view, _ := lookup(key)
-		p, _ := findPort(view, number)
-		// A headless Service's view lists no endpoints.
-		hasPods[r.Flow] = len(p.Endpoints) > 0 || view.Reason == services.Headless || slices.ContainsFunc(records, func(ep model.Endpoint) bool { return ep.Service == key && hasPort(ep, number) })
+		hasPods[r.Flow] = len(listPortPods(view, number)) > 0 ||
+			slices.ContainsFunc(records, func(ep model.Endpoint) bool { return ep.Service == key && hasPort(ep, number) })
 	}
 	return hasPods
+}
+
+// listPortPods returns the pods behind the port under which a Service's calls count, which is the target port of a headless Service.
+// An endpoint that is not a pod has an empty name.
+func listPortPods(view services.View, number uint16) (pods []string) {
+	for _, p := range view.Ports {
+		for _, e := range p.Endpoints {
+			if p.Number == number {
+				pods = append(pods, formatPodRef(e.Pod))
+			}
+		}
+		for _, m := range p.Members {
+			if m.Number == number {
+				pods = append(pods, formatPodRef(m.Pod))
+			}
+		}
+	}
+	return pods
 }
 
 // findReplacedFlows returns check.CallFacts.Replaced.
@@ -61,17 +78,13 @@ func findReplacedFlows(recent []traffic.Recent, lookup func(model.ServiceKey) (s
 	replaced := map[traffic.Flow]bool{}
 	for _, r := range recent {
 		number, err := port.ParseNumber(r.Port)
-		if err != nil || r.Failed == 0 || r.Peer != "" || r.Plaintext {
+		if r = r.RecallFailures(); err != nil || r.Failed == 0 || r.Peer != "" || r.Plaintext {
 			continue
 		}
 		namespace, name, _ := strings.Cut(r.Service, "/")
 		view, _ := lookup(model.ServiceKey{Namespace: namespace, Name: name})
-		p, _ := findPort(view, number)
-		pods := slices.Clone(byService[r.Service])
-		for _, e := range p.Endpoints {
-			pods = append(pods, formatPodRef(e.Pod))
-		}
-		replaced[r.Flow] = len(pods) > 0 && !slices.ContainsFunc(pods, func(pod string) bool { return !started[pod].After(r.Time) })
+		pods, failed := slices.Concat(byService[r.Service], listPortPods(view, number)), r.FindLastFailure()
+		replaced[r.Flow] = len(pods) > 0 && !slices.ContainsFunc(pods, func(pod string) bool { return !started[pod].After(failed) })
 	}
 	return replaced
 }

@@ -97,6 +97,9 @@ func (c *Explain) addObservations(ctx context.Context, call kubeCall) {
 	f, caller := call.f, call.caller.Pod
 	c.addRuntimeClasses(f)
 	c.addEvidence(ctx, call)
+	if f.Kube != nil && !f.IsBackend {
+		f.Kube.OlderRaw = c.src.Outdated.ListRawAddresses(caller)
+	}
 	c.addRouteFailures(ctx, f, caller, call.local)
 	c.addPath(ctx, f, caller)
 	f.Unreachable = c.src.isServiceRefused(f, caller)

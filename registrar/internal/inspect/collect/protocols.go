@@ -76,7 +76,7 @@ func listSharingPorts(pod services.AddressView, number uint16) (out []status.Unm
 			return nil
 		}
 		entries = append(entries, fmt.Sprintf("%s:%d", f.Service, f.Number))
-		out = append(out, status.UnmarkedPort{Service: pod.Pod.Namespace + "/" + f.Service, Port: f.Number})
+		out = append(out, status.UnmarkedPort{Service: pod.Pod.Namespace + "/" + f.Service, Port: f.Number, Target: number})
 	}
 	for i := range out {
 		out[i].With = entries

@@ -25,8 +25,12 @@ func (c *Status) addKubeServices(doc *status.Document) {
 	causes := c.src.explainPodsWithoutServices()
 	listeners := newListenerReader(c.src.Log, c.src.Pods.Status())
 	routed, backends := indexRoutedPorts(doc.Routes), indexBackends(doc.Routes)
+	members := indexMembers(views)
 	for _, v := range views {
 		s := convertKubeService(v, causes)
+		for i, p := range v.Ports {
+			s.Ports[i].SharesHeadless = !s.Carried && slices.ContainsFunc(p.Endpoints, func(e services.EndpointView) bool { return members[e.Target] })
+		}
 		switch {
 		case s.Headless: // its calls are carried with or without routes
 		case routed.coversService(v): // its own endpoints matter only if it is also a backend, which the routes' findings cover
@@ -38,6 +42,19 @@ func (c *Status) addKubeServices(doc *status.Document) {
 		s.Closed = listClosedEndpoints(v, listeners)
 		doc.KubeServices = append(doc.KubeServices, s)
 	}
+}
+
+// indexMembers returns the pods' ports that headless Services lead to.
+func indexMembers(views []services.View) map[netip.AddrPort]bool {
+	out := map[netip.AddrPort]bool{}
+	for _, v := range views {
+		for _, p := range v.Ports {
+			for _, m := range p.Members {
+				out[netip.AddrPortFrom(m.Address, m.Number)] = true
+			}
+		}
+	}
+	return out
 }
 
 // backendSet holds the names of the routes' backends. Routes call them with HTTP, even if a port declares no protocol.

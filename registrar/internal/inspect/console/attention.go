@@ -123,7 +123,7 @@ func (v *view) addBypasses() {
 		summary := status.SummarizeBypasses(found)
 		if len(edges) > 1 {
 			a.Callers, a.Service, a.edges = list[*edge]{}, "", edges
-			a.Subject, a.Details = "Clients in "+namespace, []string{summary.Detail}
+			a.Subject, a.Details = "Clients in "+namespace, []string{cmp.Or(summary.Detail, summary.Cause)}
 			a.Action, a.URL = "", ""
 		}
 		a.State, a.Badge, a.Cause, a.Figure = plaintext, plaintext.String(), cause+summary.Fix, fmt.Sprint(open, " open")

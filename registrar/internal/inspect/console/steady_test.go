@@ -67,3 +67,31 @@ func TestSteadyRow(t *testing.T) {
 		}
 	}
 }
+
+// The failures of a client that has left its node do not count among the calls of its successor on another node.
+func TestMovedClient(t *testing.T) {
+	t.Parallel()
+	var mesh reading.Mesh
+	var failed, passed uint64
+	now := time.Unix(1_000_000, 0)
+	poll := func(count *uint64) []attention {
+		*count++
+		now = now.Add(pollInterval)
+		flow := traffic.Flow{Caller: "shop/web", Service: "shop/api", Port: "80", Protocol: "http"}
+		mesh.Add([]reading.Reading{
+			{Node: "node1", Time: now, Calls: []traffic.Call{{Flow: flow, Results: map[string]uint64{"500": failed}, Failures: map[outcome.Failure]uint64{outcome.ServerError: failed}}}},
+			{Node: "node2", Time: now, Calls: []traffic.Call{{Flow: flow, Results: map[string]uint64{"200": passed}}}},
+		}, nil)
+		return slices.DeleteFunc(buildView(&mesh).selectAlarms(), func(a attention) bool { return a.kind != diagnosis.Application })
+	}
+	check := func(count *uint64, wantRows int) {
+		for range 90 * time.Second / pollInterval {
+			poll(count)
+		}
+		if got := poll(count); len(got) != wantRows {
+			t.Errorf("after %d failures and %d successes, there are %d rows, want %d", failed, passed, len(got), wantRows)
+		}
+	}
+	check(&failed, 1)
+	check(&passed, 0)
+}

@@ -12,7 +12,9 @@ func (v *view) addUnmarkedPorts() {
 		for _, found := range m.Ports {
 			s := v.ensureService(found.Service)
 			s.Marking = &m
-			if p := s.byPort[formatPort(found.Port)]; p != nil {
+			if p := s.byPort[formatPort(found.Target)]; p != nil && p.Headless { // its card has the target ports
+				p.CarriesHTTP = true
+			} else if p := s.byPort[formatPort(found.Port)]; p != nil {
 				p.CarriesHTTP = true
 			}
 		}

@@ -39,6 +39,8 @@ type Kube struct {
 	Marking *status.Marking `json:"marking,omitempty"`
 	// Incomplete is why these facts may be missing or outdated.
 	Incomplete string `json:"incomplete,omitempty"`
+	// OlderRaw are the HTTP ports, called or not, to which the caller has raw TCP connections from before they were marked.
+	OlderRaw []netip.AddrPort `json:"olderRaw,omitempty"`
 }
 
 // KubeService is the Kubernetes Service that is called.

@@ -1,6 +1,10 @@
 package explain
 
-import "slices"
+import (
+	"net/netip"
+	"slices"
+	"strings"
+)
 
 // connectsBut replaces worksBut for raw TCP, whose requests can all fail without a trace in the mesh.
 const connectsBut = "the connection opens, but "
@@ -22,6 +26,19 @@ func (f Facts) describeRawTCP(t callTarget, transport Transport) finding {
 		limit = "only the server's node sees its requests"
 	}
 	return s.observe("the connection to %s opens%s, and %s", t.label, transport.describe(), limit)
+}
+
+// checkOlderRaw warns if the evidence lacks the requests on some of the caller's connections.
+func (f Facts) checkOlderRaw(t callTarget) finding {
+	isCalled := func(at netip.AddrPort) bool {
+		return at.Port() == t.log.port && slices.Contains(t.log.addresses, at.Addr())
+	}
+	if f.Kube == nil || !slices.ContainsFunc(f.Kube.OlderRaw, isCalled) {
+		return finding{}
+	}
+	namespace, _, _ := strings.Cut(f.Caller.Pod, "/")
+	return finding{step: evidenceStep}.warn("the mesh does not see the requests on connections from before the port was marked",
+		"run `kubectl portolan reconnect --outdated -n "+namespace+"`")
 }
 
 // describe returns the end of a phrase such as "reaches shop/web:80".

@@ -62,17 +62,36 @@ func (f Finder) listRawGroups(s bypass.Selector, report *status.BypassReport) (g
 
 func compareTargets(a, b rawTarget) int { return strings.Compare(a.text, b.text) }
 
-// findRaw returns Envoy's end of one pod's connections. It spares a port on which this node has seen only other protocols,
-// because a reset would gain nothing there.
-func (f Finder) findRaw(p model.Pod, observed map[netip.AddrPort]model.Observation) (map[rawTarget][]connection.Open, error) {
+// ListRawAddresses returns the HTTP ports to which a pod has raw TCP connections, in any order. It omits what it cannot read,
+// which ListRawNamespaces reports.
+func (f Finder) ListRawAddresses(p model.Pod) []netip.AddrPort {
+	if p.Services.State != model.ServicesOn {
+		return nil
+	}
+	observed, _ := f.Destinations.ReadObservations()
+	byDialed, _ := f.groupRaw(p, observed)
+	return slices.Collect(maps.Keys(byDialed))
+}
+
+// groupRaw returns Envoy's end of one pod's connections, by the dialed address. It spares a port on which this node has seen only
+// other protocols, because a reset would gain nothing there.
+func (f Finder) groupRaw(p model.Pod, observed map[netip.AddrPort]model.Observation) (map[netip.AddrPort][]connection.Open, error) {
 	byDialed, err := inbound.GroupRedirected(p.Netns, port.ServicesTCP, port.ServicesPod)
-	out := map[rawTarget][]connection.Open{}
-	for dialed, accepted := range byDialed {
+	for dialed := range byDialed {
 		destination, findErr := f.Destinations.Find(dialed)
 		err = errors.Join(err, findErr)
 		if seen := observed[dialed]; destination != model.ToServiceHTTP || seen.Other > 0 && seen.HTTP1+seen.HTTP2 == 0 {
-			continue
+			delete(byDialed, dialed)
 		}
+	}
+	return byDialed, err
+}
+
+// findRaw is like groupRaw, but joins the addresses of each Service or pod.
+func (f Finder) findRaw(p model.Pod, observed map[netip.AddrPort]model.Observation) (map[rawTarget][]connection.Open, error) {
+	byDialed, err := f.groupRaw(p, observed)
+	out := map[rawTarget][]connection.Open{}
+	for dialed, accepted := range byDialed {
 		view, _ := f.LookupAddress(dialed.Addr())
 		target := rawTarget{view.Pod.Namespace, fmt.Sprintf("pod %s/%s:%d", view.Pod.Namespace, view.Pod.Name, dialed.Port())}
 		if view.Service != nil {

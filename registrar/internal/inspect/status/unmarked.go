@@ -24,6 +24,8 @@ type UnmarkedPort struct {
 	// With are the entries that must be marked together, because their Services lead to the same port of a pod. It is empty if the
 	// connections were to this Service's ClusterIP.
 	With []string `json:"with,omitempty"`
+	// Target is the number of that pod's port.
+	Target uint16 `json:"target,omitempty"`
 	// Annotation is the namespace's value of annotation.KeyHTTPPorts. It is nil if there is none, or the port does not carry HTTP.
 	Annotation *string `json:"annotation,omitempty"`
 	model.Observation

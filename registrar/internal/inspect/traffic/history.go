@@ -277,7 +277,9 @@ func (n *nodeHistory) measureCall(call Call, grid []weight) Stats {
 			sum.add(in.calls[key])
 		}
 		s.setRates(sum, seconds)
-		s.Steady = n.meters[call.Flow].read()
+		if sum.calls > 0 { // otherwise a client that has moved to another node would still lend the flow its failures
+			s.Steady = n.meters[call.Flow].read()
+		}
 	}
 	return s
 }

@@ -1,6 +1,7 @@
 package traffic
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -65,6 +66,20 @@ func (r Recent) RecallFailures() Recent {
 		r.Calls, r.Failed = max(r.Calls+share.Failed, share.Calls), r.Failed+share.Failed
 	}
 	return r
+}
+
+// FindLastFailure returns a time after which none of the calls has failed. It is Time unless Steady has an earlier one.
+func (r Recent) FindLastFailure() (last time.Time) {
+	for failure := range r.Failures {
+		share := r.Steady.FindShare(failure)
+		if share == nil || share.Last.IsZero() {
+			return r.Time
+		}
+		if share.Last.After(last) {
+			last = share.Last
+		}
+	}
+	return cmp.Or(last, r.Time)
 }
 
 // HasSuccess reports whether any of the calls has neither failed nor waited in vain.

@@ -25,6 +25,8 @@ type Share struct {
 	Calls   uint64          `json:"calls"`
 	Failed  uint64          `json:"failed"`
 	Failure outcome.Failure `json:"failure"`
+	// Last is the end of the latest sample with a failure. Sums and other nodes lack it.
+	Last time.Time `json:"-"`
 }
 
 // FindShare returns the share that counts a failure, or nil.
@@ -267,7 +269,7 @@ func (m *shareMeter) read() Share {
 	if all.failed == 0 {
 		return Share{}
 	}
-	return Share{Value: m.basis.findShare(), Calls: all.calls, Failed: all.failed, Failure: m.failure}
+	return Share{Value: m.basis.findShare(), Calls: all.calls, Failed: all.failed, Failure: m.failure, Last: m.failed}
 }
 
 func sumRuns(runs []run) (sum run) {
