@@ -39,7 +39,7 @@ func (s *diagnosedShop) checkAccessDiagnostics(t *testing.T) {
 		got, err := s.client.Curl(t.Context(), "http://"+address+"/")
 		return err != nil || !strings.HasPrefix(got.String(), "200")
 	})
-	s.awaitCommand(t, "console --node -o json", 0, `"caller":"shop/shop","dialled":"shop/web:8080","reason":"not allowed"`)
+	s.awaitCommand(t, "console --node -o json", 0, `"caller":"shop/client","dialled":"shop/web:8080","reason":"not allowed"`)
 
 	s.Kubectl(t, "annotate", "namespace", "shop", allow+"-", dryRun+"-")
 	s.awaitCommand(t, "explain client secure", 0, "^shop/client reaches")
