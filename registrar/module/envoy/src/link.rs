@@ -199,14 +199,22 @@ impl Link {
         self.watch.schedule_poll(self);
         if let Some(scheduler) = self.envoy.get().filter(|_| self.is_obsolete()).and_then(NetworkFilter::create_scheduler) {
             scheduler.send_event(OBSOLETE_EVENT);
+        } else {
+            self.watch.idle_at.set(self.received.get().filter(|_| self.is_idle()));
         }
     }
 
-    /// Reports whether the client's pod has stopped listening, and the kernel has got all responses.
+    /// Reports whether the client's pod has stopped listening, and the connection has been idle since the last poll. A busy client
+    /// would lose the request that it is about to send, although the application may still serve it.
     fn is_obsolete(&self) -> bool {
-        self.envoy.get().is_some_and(|envoy| self.watch.is_port_closed(envoy))
-            && self.get_progress() == Some(Request::Absent)
-            && !self.has_output.get()
+        self.watch.idle_at.get().is_some_and(|count| self.received.get() == Some(count))
+            && self.envoy.get().is_some_and(|envoy| self.watch.is_port_closed(envoy))
+            && self.is_idle()
+    }
+
+    /// Reports whether there is no request, and the kernel has got all responses.
+    fn is_idle(&self) -> bool {
+        self.get_progress() == Some(Request::Absent) && !self.has_output.get()
     }
 
     /// Runs before the next filter reads the bytes.

@@ -73,6 +73,8 @@ pub struct Watch {
     cluster: OnceCell<Option<Vec<u8>>>,
     /// The alarm's ticket for the next poll.
     ticket: Cell<Option<u64>>,
+    /// The bytes that the client had sent by the last poll, if the connection was idle then.
+    pub idle_at: Cell<Option<usize>>,
 }
 
 impl Watch {
