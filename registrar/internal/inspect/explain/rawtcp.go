@@ -28,15 +28,15 @@ func (f Facts) describeRawTCP(t callTarget, transport Transport) finding {
 	return s.observe("the connection to %s opens%s, and %s", t.label, transport.describe(), limit)
 }
 
-// checkOlderRaw warns if the evidence lacks the requests on some of the caller's connections.
-func (f Facts) checkOlderRaw(t callTarget) finding {
+// checkOlderRaw warns if the evidence lacks the requests on some of the caller's connections. k may be nil.
+func (t callTarget) checkOlderRaw(k *Kube) finding {
 	isCalled := func(at netip.AddrPort) bool {
 		return at.Port() == t.log.port && slices.Contains(t.log.addresses, at.Addr())
 	}
-	if f.Kube == nil || !slices.ContainsFunc(f.Kube.OlderRaw, isCalled) {
+	if k == nil || !slices.ContainsFunc(k.OlderRaw, isCalled) {
 		return finding{}
 	}
-	namespace, _, _ := strings.Cut(f.Caller.Pod, "/")
+	namespace, _, _ := strings.Cut(t.caller.Pod, "/")
 	return finding{step: evidenceStep}.warn("the mesh does not see the requests on connections from before the port was marked",
 		"run `kubectl portolan reconnect --outdated -n "+namespace+"`")
 }

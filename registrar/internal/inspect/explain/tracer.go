@@ -156,7 +156,7 @@ func (tr *tracer) traceConnection(f Facts, t callTarget) bool {
 func (tr *tracer) reviewCall(f Facts, t callTarget) {
 	tr.add(f.describeRawTCP(t, tr.transport), f.checkRefusal(), checkRuntime(f.Caller.RuntimeClass), f.checkAmbiguity(), t.reviewPath(f.Path, f.Node))
 	if tr.add(t.checkAccess()...) && tr.add(t.checkLimits(f.Evidence)...) && tr.add(t.describeSettings(), t.checkFaults()) {
-		tr.add(append(f.checkEvidence(t), f.NextCall.describe(), f.checkOlderRaw(t))...)
+		tr.add(append(f.checkEvidence(t), f.NextCall.describe(), t.checkOlderRaw(f.Kube))...)
 	}
 }
 
