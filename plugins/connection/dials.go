@@ -27,6 +27,8 @@ const (
 type DialMonitor struct {
 	// Path is the network namespace.
 	Path string
+	// OwnMarks are the marks of the mesh's own sockets in the namespace.
+	OwnMarks []uint32
 
 	snmp, netstat counterFile
 	// attempts is the namespace's count of dials and retransmissions at the last call, and timeouts its count of
@@ -90,7 +92,8 @@ func (m *DialMonitor) ListRedirected(ports ...uint16) ([]netip.AddrPort, error) 
 	}
 	dialed := map[netip.AddrPort]bool{}
 	for _, s := range sockets {
-		if clients[s.Local] { // the client's socket does not see the redirection
+		// The client's socket does not see the redirection. One of Envoy's connections can have the same source port.
+		if clients[s.Local] && !s.hasMark(m.OwnMarks...) {
 			dialed[s.Remote] = true
 		}
 	}

@@ -56,6 +56,31 @@ func TestListRedirected(t *testing.T) {
 	}
 }
 
+// The kernel can give Envoy's connection to a pod the source port of a redirected connection. The application has not dialed that pod.
+func TestListRedirectedWithSharedPort(t *testing.T) {
+	t.Parallel()
+	pod, peer := netnstest.New(t), netnstest.New(t)
+	netnstest.Connect(t, "eth0", netnstest.End{In: pod, Addrs: []string{"10.9.0.9/24"}}, netnstest.End{In: peer, Addrs: []string{"10.9.0.1/24"}})
+	pod.Exec(t, "nft", "table inet capture { chain out { type nat hook output priority -100; tcp dport 80 redirect to :1; }; }")
+	pod.Do(t, func() error {
+		return os.WriteFile("/proc/sys/net/ipv4/ip_local_port_range", []byte("40000 40000"), 0o600)
+	})
+	pod.Listen(t, net.ListenConfig{}, "tcp4", "127.0.0.1:1")
+	server := peer.Listen(t, net.ListenConfig{}, "tcp4", ":8080")
+	startDial(t, pod, 1, 80, 0)
+	startDial(t, pod, 1, 8080, 7)
+	accepted, err := server.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer accepted.Close()
+	m := DialMonitor{Path: pod.Path, OwnMarks: []uint32{7}}
+	defer m.Close()
+	if got, err := m.ListRedirected(1); fmt.Sprint(got) != "[10.9.0.1:80]" || err != nil {
+		t.Errorf("got %v, %v", got, err)
+	}
+}
+
 // The expensive counter is read only from a dial until after its first timeout. Accepted connections and traffic cause no reads.
 func TestDialMonitorReadsTimeoutsOnlyAfterDials(t *testing.T) {
 	t.Parallel()

@@ -22,7 +22,7 @@ func (d *daemon) refuseUnreachable(ctx context.Context) {
 		Log: d.componentLogger("connections"), ListPods: d.pods.Pods, Report: d.refusals.set, Losses: &d.refusals.losses,
 		FindDestination: func(at netip.AddrPort) unreachable.Destination { return findDestination(d.publisher, at) },
 		NewNetwork: func(netns string) unreachable.Network {
-			return &callerNetwork{connection.DialMonitor{Path: netns}, d.capture}
+			return &callerNetwork{connection.DialMonitor{Path: netns, OwnMarks: capture.ListMeshMarks()}, d.capture}
 		},
 	})
 }

@@ -139,7 +139,7 @@ func buildOutsideTable() table {
 		newRule("DNS", nft.MatchPort(nft.OffsetDestinationPort, portDNS), nft.Accept()),
 		newRule("calls to mesh hostnames", tcp, nft.MatchPort(nft.OffsetDestinationPort, port.MeshInbound), nft.Accept()),
 	}
-	for _, mark := range listMeshMarks() {
+	for _, mark := range capture.ListMeshMarks() {
 		start = append(start, newRule("the mesh's own sockets", nft.MatchMark(mark), nft.Accept()))
 	}
 	loadSequence := []expr.Any{nft.LoadTransport(unix.NFT_REG_1, offsetSequence, nftables.TypeInteger.Bytes)}
@@ -166,9 +166,6 @@ func buildOutsideTable() table {
 		},
 	}
 }
-
-// listMeshMarks returns the marks of the sockets that the mesh opens in a pod.
-func listMeshMarks() []uint32 { return append(capture.ListEnvoyMarks(), capture.TestTLSMark) }
 
 func buildOpenedRule(v4 bool) rule {
 	return newRule("by destination", loadDestinationKey(v4, nft.LoadDestination, nft.OffsetDestinationPort),

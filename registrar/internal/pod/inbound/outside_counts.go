@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/portolan-mesh/portolan/plugins/capture"
 	"github.com/portolan-mesh/portolan/plugins/connection"
 )
 
@@ -122,7 +123,7 @@ func countOutgoing(path string, selects func(netip.AddrPort) bool) (open, connec
 		return nil, nil, err
 	}
 	open, connecting = map[Destination]int{}, map[Destination]int{}
-	marks := listMeshMarks()
+	marks := capture.ListMeshMarks()
 	for _, c := range all {
 		if c.IsConnecting() && !isMeshDial(c, marks) {
 			connecting[Destination{AddrPort: c.Remote}]++
