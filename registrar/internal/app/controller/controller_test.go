@@ -6,7 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -14,7 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	clientgo "k8s.io/client-go/kubernetes"
 
-	"github.com/portolan-mesh/portolan/registrar/internal/app/process"
+	"github.com/portolan-mesh/portolan/registrar/internal/app/apptest"
 	"github.com/portolan-mesh/portolan/scripts/harness/apiservertest"
 	"github.com/portolan-mesh/portolan/scripts/harness/programtest"
 	"github.com/portolan-mesh/portolan/scripts/harness/repo"
@@ -64,30 +64,26 @@ func readManifest(t *testing.T, name string) string {
 	return string(text)
 }
 
-// startController runs the command until the test has finished, and returns the path of its log.
-func startController(t *testing.T, args ...string) string {
-	t.Helper()
-	log, err := os.Create(filepath.Join(t.TempDir(), "log"))
-	if err != nil {
-		t.Fatal(err)
+// TestMain makes the test binary act as the registrar for startController.
+func TestMain(m *testing.M) {
+	if len(os.Args) > 1 && os.Args[1] == "controller" {
+		os.Exit(apptest.NewProgram(NewCommand)(os.Args[1:], os.Stdout, os.Stderr))
 	}
-	cmd := NewCommand(process.Streams{Out: log, Err: log})
-	cmd.SetArgs(args)
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		if err := cmd.ExecuteContext(t.Context()); err != nil {
-			t.Error(err)
-		}
-	})
+	os.Exit(m.Run())
+}
+
+// startController runs the command until the test has finished. It needs its own process, because it replaces klog's global logger,
+// which the clients of all tests read.
+func startController(t *testing.T, args ...string) *programtest.Program {
+	t.Helper()
+	controller := programtest.Start(t, filepath.Join(t.TempDir(), "log"), os.Args[0], append([]string{"controller"}, args...)...)
 	t.Cleanup(func() {
-		wg.Wait()
-		if _ = log.Close(); t.Failed() {
-			t.Log(programtest.Tail(log.Name(), 20))
+		controller.Signal(t, syscall.SIGTERM)
+		if err := controller.Wait(); err != nil || t.Failed() { // the race detector sets the exit status too
+			t.Errorf("the controller exits with %v, and has logged:\n%s", err, controller.Log())
 		}
 	})
-	// The command replaces klog's global logger before it logs, and the test's own clients read that logger.
-	wait.Until(t, "the controller has started", func() bool { return strings.Contains(programtest.Tail(log.Name(), 20), "level=") })
-	return log.Name()
+	return controller
 }
 
 // Without the permissions for routes, the controller still removes the endpoints of a failed node. It writes the status
@@ -104,12 +100,12 @@ func TestMissingPermissions(t *testing.T) {
 	}
 	server.Apply(t, fmt.Sprintf(failedNode, time.Now().Format(time.RFC3339)))
 	address := programtest.FreeAddress(t, 15074).String() + ":15074"
-	log := startController(t, "--kubeconfig="+kubeconfig, "--namespace=mesh", "--after=0", "--http-address="+address)
+	controller := startController(t, "--kubeconfig="+kubeconfig, "--namespace=mesh", "--after=0", "--http-address="+address)
 	admin := clientgo.NewForConfigOrDie(server.Admin()).CoreV1().RESTClient()
 	wait.Until(t, "the endpoint is removed, and the missing permission is logged", func() bool {
 		server.Apply(t, fmt.Sprintf(heartbeat, time.Now().Format(metav1.RFC3339Micro)))
 		err := admin.Get().AbsPath("/apis/endpoint.aether.io/v1alpha1/namespaces/default/serviceendpoints/orders-1").Do(t.Context()).Error()
-		return apierrors.IsNotFound(err) && strings.Contains(programtest.Tail(log, 20), "apply the ClusterRole portolan-controller")
+		return apierrors.IsNotFound(err) && strings.Contains(controller.Log(), "apply the ClusterRole portolan-controller")
 	})
 	server.Apply(t, rbac)
 	wait.Until(t, "the route has a status", func() bool {
