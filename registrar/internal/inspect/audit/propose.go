@@ -59,15 +59,10 @@ func (r Report) Propose(now time.Time, kubectlFlags ...string) []Proposal {
 	})
 	for _, d := range ordered {
 		d.warnOfComponentKeys()
-		known := len(d.Problems)
-		if d.addCommand(kubectlFlags); d.shared != nil && len(d.Problems) > known { // the shared key would open the same path
-			d.shared.incomplete = append(d.shared.incomplete, d.Service)
-		}
+		d.addCommand(kubectlFlags)
 	}
 	for _, d := range ordered {
-		if len(d.incomplete) > 0 {
-			d.addProblem("this depends on the incomplete proposal for %s", text.JoinNames(sortDistinct(d.incomplete)))
-		}
+		d.reviewComponents()
 	}
 	all.warnOfGaps(r.Routes)
 	proposals := make([]Proposal, len(ordered))
@@ -85,11 +80,11 @@ type draft struct {
 	ports       []portDraft
 	// rule is nil if the callers do not fit into a rule.
 	rule access.Rule
-	// shared is set for a component whose shared name gets a key. That key would open it to the callers of the other components,
-	// so it needs its own key even if nobody has called it.
-	shared *draft
-	// incomplete names the components whose problems also affect this rule.
-	incomplete []string
+	// hasSharedKey is set for a component whose shared name gets a key. That key would open it to the callers of the other
+	// components, so it needs its own key even if nobody has called it.
+	hasSharedKey bool
+	// parts are the drafts of Components.
+	parts []*draft
 }
 
 // buildRule sets the rule for the callers that got through.
@@ -118,7 +113,7 @@ func (d *draft) parseRule(entries []string) {
 func (d *draft) addCommand(kubectlFlags []string) {
 	hasPassed := slices.ContainsFunc(d.ports, func(p portDraft) bool { return len(p.passed) > 0 })
 	switch {
-	case d.rule == nil || !hasPassed && !hasCallers(d.rule) && d.shared == nil:
+	case d.rule == nil || !hasPassed && !hasCallers(d.rule) && !d.hasSharedKey:
 		return
 	case !authority.ValidLabel(d.Namespace) || !annotation.ValidName(d.Service):
 		d.addProblem("%.100q cannot be part of a Namespace's key; write %s on the pods", d.service.String(), annotation.KeyAllow)

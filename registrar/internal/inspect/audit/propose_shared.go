@@ -56,46 +56,68 @@ func (all drafts) addSharedKeys(ordered []*draft) (added []*draft) {
 
 // coverComponents adds the components' rules to the rule for their shared name.
 func (d *draft) coverComponents(parts []*draft) {
+	d.parts = parts
 	rules := []access.Rule{d.rule}
 	for _, part := range parts {
-		if len(part.Problems) > 0 {
-			d.incomplete = append(d.incomplete, part.Service)
-		}
 		for _, warning := range part.Warnings {
 			d.warnOnce(warning)
 		}
 		d.Components, d.Since, rules = append(d.Components, part.Service), pickLater(d.Since, part.Since), append(rules, part.rule)
-		part.shared = d
-		part.reviewSharedCallers(d.service)
+		part.hasSharedKey = true
 	}
 	if d.rule != nil {
-		d.reviewPlainPods(parts)
+		d.reviewPlainPods()
 		d.parseRule(uniteRules(rules))
 	}
 }
 
+// reviewComponents reports the components whose problems also affect the shared key, which opens the same paths. The callers
+// that only a component's rule refuses do not affect it.
+func (d *draft) reviewComponents() {
+	var incomplete []string
+	for _, part := range d.parts {
+		if len(part.Problems) > 0 {
+			incomplete = append(incomplete, part.Service)
+		}
+		part.reviewSharedCallers(d.service)
+	}
+	if len(incomplete) > 0 {
+		d.addProblem("this depends on the incomplete proposal for %s", text.JoinNames(sortDistinct(incomplete)))
+	}
+}
+
+// listRefused returns the calls that got through to another service, on a port that this service has too, and that the rule refuses.
+func (d *draft) listRefused(other Service) (refused []access.Call) {
+	for _, p := range other.Ports {
+		if d.rule == nil || !slices.ContainsFunc(d.service.Ports, func(own Port) bool { return own.Number == p.Number }) {
+			continue
+		}
+		for _, seen := range p.Callers {
+			call := access.Call{Port: p.Number, Caller: seen.Caller, TrustDomain: d.trustDomain}
+			if seen.GotThrough() && d.rule.Decide(call).Result == access.Refused {
+				refused = append(refused, call)
+			}
+		}
+	}
+	return refused
+}
+
+func describeCaller(call access.Call) string {
+	return fmt.Sprintf("%.100s on port %d", call.Caller.Format(call.TrustDomain), call.Port)
+}
+
 // reviewPlainPods reports the components' callers that the shared key also admits to pods without a component, which read no other key.
-func (d *draft) reviewPlainPods(parts []*draft) {
+func (d *draft) reviewPlainPods() {
 	if findMainName(d.service.Keys) == "" {
 		return
 	}
 	var added, opened []string
-	for _, part := range parts {
-		for _, p := range part.service.Ports {
-			if !slices.ContainsFunc(d.service.Ports, func(own Port) bool { return own.Number == p.Number }) {
-				continue
-			}
-			for _, seen := range p.Callers {
-				call := access.Call{Port: p.Number, Caller: seen.Caller, TrustDomain: d.trustDomain}
-				if !seen.GotThrough() || d.rule.Decide(call).Result != access.Refused {
-					continue
-				}
-				name := fmt.Sprintf("%.100s on port %d", seen.Caller.Format(d.trustDomain), p.Number)
-				if slices.ContainsFunc(d.service.Rules, func(r Rules) bool { return r.Rule.Decide(call).Result == access.Refused }) {
-					opened = append(opened, name)
-				} else {
-					added = append(added, name)
-				}
+	for _, part := range d.parts {
+		for _, call := range d.listRefused(part.service) {
+			if slices.ContainsFunc(d.service.Rules, func(r Rules) bool { return r.Rule.Decide(call).Result == access.Refused }) {
+				opened = append(opened, describeCaller(call))
+			} else {
+				added = append(added, describeCaller(call))
 			}
 		}
 	}
@@ -112,15 +134,8 @@ func (d *draft) reviewPlainPods(parts []*draft) {
 // have called the component, on a node of v0.6.0 or before that node's upgrade.
 func (d *draft) reviewSharedCallers(shared Service) {
 	var refused []string
-	for _, p := range shared.Ports {
-		if d.rule == nil || !slices.ContainsFunc(d.service.Ports, func(own Port) bool { return own.Number == p.Number }) {
-			continue
-		}
-		for _, seen := range p.Callers {
-			if seen.GotThrough() && d.rule.Decide(access.Call{Port: p.Number, Caller: seen.Caller, TrustDomain: d.trustDomain}).Result == access.Refused {
-				refused = append(refused, fmt.Sprintf("%.100s on port %d", seen.Caller.Format(d.trustDomain), p.Number))
-			}
-		}
+	for _, call := range d.listRefused(shared) {
+		refused = append(refused, describeCaller(call))
 	}
 	switch {
 	case len(refused) == 0:
