@@ -279,15 +279,22 @@ func (r resolver) allowNameserver(a *allowance, address netip.Addr, p port) {
 func (r resolver) allowBackends(a *allowance) {
 	for i := range r.network.Services {
 		s := &r.network.Services[i]
-		// The mesh carries a Service without a selector if one of its endpoints is a mesh pod.
-		isPod := func(e endpoint) bool { return r.isPodAddress(e.address) || e.hasPod && !r.isNode[e.address] }
-		isUncounted := s.IsUncounted || len(s.Spec.Selector) == 0 && slices.ContainsFunc(listEndpoints(s, port{}), isPod)
+		if !r.isUncounted(s) {
+			continue
+		}
 		for _, o := range s.Spec.Ports {
-			if isUncounted && o.Protocol == corev1.ProtocolTCP && r.allowEndpoints(a, s, port{number: uint16(o.Port), protocol: o.Protocol}) {
+			if o.Protocol == corev1.ProtocolTCP && r.allowEndpoints(a, s, port{number: uint16(o.Port), protocol: o.Protocol}) {
 				a.reasons = append(a.reasons, fmt.Sprintf("Service %s/%s port %d, which the mesh may call without counting", s.Namespace, s.Name, o.Port))
 			}
 		}
 	}
+}
+
+// isUncounted reports whether Envoy may call endpoints of a Service that are not mesh pods. Such calls do not count as outside calls.
+func (r resolver) isUncounted(s *kubectl.RoutedService) bool {
+	// The mesh carries a Service without a selector only if one of its endpoints is a mesh pod.
+	isPod := func(e endpoint) bool { return r.isPodAddress(e.address) || e.hasPod && !r.isNode[e.address] }
+	return s.IsBackend || s.IsManual && (len(s.Spec.Selector) > 0 || slices.ContainsFunc(listEndpoints(s, port{}), isPod))
 }
 
 // allowIngresses allows the calls to other meshes, which Envoy makes from the caller's address.

@@ -40,9 +40,8 @@ type Network struct {
 type RoutedService struct {
 	corev1.Service
 	Slices []discoveryv1.EndpointSlice
-	// IsUncounted is set if Envoy may call endpoints of the Service that are not mesh pods: it is a route's backend, or it has
-	// further endpoints beside its pods. Such calls do not count as outside calls.
-	IsUncounted bool
+	// IsBackend is set if a route sends requests to the Service, and IsManual if it has endpoints that do not come from its selector.
+	IsBackend, IsManual bool
 }
 
 // Ingress is an entrance of another mesh. Address is an IP address or a hostname.
@@ -51,8 +50,7 @@ type Ingress struct {
 	Port    uint16 `json:"port"`
 }
 
-// ReadNetwork returns the Network of a namespace, with the Services of any namespace for which keep or IsUncounted is true, or whose
-// endpoints are written by hand.
+// ReadNetwork returns the Network of a namespace, with the Services of any namespace for which keep, IsBackend or IsManual is true.
 func (c *Cluster) ReadNetwork(ctx context.Context, namespace string, keep func(*corev1.Service) bool) (n Network, err error) {
 	scope := "/namespaces/" + url.PathEscape(namespace)
 	var all errgroup.Group
@@ -105,8 +103,8 @@ func (c *Cluster) listRoutedServices(ctx context.Context, keep func(*corev1.Serv
 	}
 	err = visitObjects(ctx, c, "/api/v1/services", url.Values{}, func(s *corev1.Service) {
 		key := model.ServiceKey{Namespace: s.Namespace, Name: s.Name}
-		if isUncounted := backends[key] || manual[key] && len(s.Spec.Selector) > 0; isUncounted || manual[key] || keep(s) {
-			found = append(found, RoutedService{Service: *s, IsUncounted: isUncounted})
+		if backends[key] || manual[key] || keep(s) {
+			found = append(found, RoutedService{Service: *s, IsBackend: backends[key], IsManual: manual[key]})
 		}
 	})
 	if err != nil {
