@@ -222,7 +222,8 @@ func (s headlessScene) checkStoppedApplication(t *testing.T) {
 func (s headlessScene) checkReusedIP(t *testing.T) {
 	first := s.addServer(t, "first")
 	address, ip := podAddress(first, 8080), first.IP()
-	service := s.addHeadless(t, "moving", webPorts(), first)
+	// The port must not count as closed when the application stops, because the module would then close the used connection.
+	service := s.addHeadless(t, "moving", append(webPorts(), listOpenPorts(8080)...), first)
 	awaitIdentity(t, s.client, address, true)
 	used, spare := dialFrom(t, s.client, address), dialFrom(t, s.client, address)
 	must(t, requestOn(used)())
@@ -232,8 +233,7 @@ func (s headlessScene) checkReusedIP(t *testing.T) {
 	service.SetEndpoints(t)
 	for _, conn := range []net.Conn{used, spare} {
 		must(t, conn.SetReadDeadline(time.Now().Add(readyTimeout)))
-		// The application stops first. If the node learns of that in time, it closes the used connection as the application would.
-		if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) && (conn != used || !errors.Is(err, io.EOF)) {
+		if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
 			t.Errorf("an idle connection to the deleted pod: %v, want a reset", err)
 		}
 	}
