@@ -45,6 +45,9 @@ func Connect(a, b *Mesh) (*Link, error) {
 		if err := moveInterface([]string{"mesh-a", "mesh-b"}[i], pid, l.ends[i]); err != nil {
 			return nil, fmt.Errorf("connect %s: %w", m.Domain, err)
 		}
+		if err := m.MasqueradePods(linkName); err != nil {
+			return nil, fmt.Errorf("connect %s: %w", m.Domain, err)
+		}
 	}
 	return l, nil
 }
@@ -71,16 +74,13 @@ func moveInterface(name string, pid int, to linkEnd) error {
 				return err
 			}
 		}
-		if err := masqueradePods(); err != nil {
-			return err
-		}
 		return netlink.LinkSetUp(link)
 	})
 }
 
-// masqueradePods hides the pods' addresses on the link as a network plugin would, because both meshes have the same ones.
-// It needs no nft program, which a machine that runs the demo may lack.
-func masqueradePods() error {
+// MasqueradePods hides the pods' addresses on an interface of the node, as a network plugin would. Envoy dials another mesh from
+// the calling pod, to which that mesh has no route. This needs no nft program, which a machine that runs the demo may lack.
+func (m *Mesh) MasqueradePods(interfaceName string) error {
 	var conn nftables.Conn
 	table := conn.AddTable(&nftables.Table{Family: nftables.TableFamilyIPv4, Name: "outbound"})
 	chain := conn.AddChain(&nftables.Chain{
@@ -88,11 +88,11 @@ func masqueradePods() error {
 	})
 	conn.AddRule(&nftables.Rule{Table: table, Chain: chain, Exprs: []expr.Any{
 		&expr.Meta{Key: expr.MetaKeyOIFNAME, Register: 1},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte(linkName + "\x00")},
+		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte(interfaceName + "\x00")},
 		&expr.Masq{},
 	}})
-	if err := conn.Flush(); err != nil {
-		return fmt.Errorf("masquerade the pods on %s: %w", linkName, err)
+	if err := ns.WithNetNSPath(m.Netns(), func(ns.NetNS) error { return conn.Flush() }); err != nil {
+		return fmt.Errorf("masquerade the pods on %s: %w", interfaceName, err)
 	}
 	return nil
 }

@@ -37,7 +37,6 @@ func (c cluster) startMachine(t *testing.T, domain, bin string) *meshes.Mesh {
 		}
 	})
 	inside := []string{"nsenter", "--net=" + m.Netns(), "ip"}
-	nft := []string{"nsenter", "--net=" + m.Netns(), "nft"}
 	wire := []string{c.Script(), "wire", "ip"}
 	for _, step := range []struct {
 		where []string
@@ -48,12 +47,13 @@ func (c cluster) startMachine(t *testing.T, domain, bin string) *meshes.Mesh {
 		{inside, "addr add " + machineAddress + "/32 dev cluster"},
 		{inside, "link set cluster up"},
 		{inside, "route add " + c.Net + ".0/24 dev cluster src " + machineAddress},
-		// Envoy dials the ingress from the calling pod, to which the cluster has no route.
-		{nft, "table ip outbound { chain hide { type nat hook postrouting priority srcnat; oifname cluster masquerade; }; }"},
 	} {
 		if err := c.Run(t.Context(), append(step.where, strings.Fields(step.args)...)...); err != nil {
 			t.Fatal(err)
 		}
+	}
+	if err := m.MasqueradePods("cluster"); err != nil {
+		t.Fatal(err)
 	}
 	return m
 }
