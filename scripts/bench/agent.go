@@ -23,6 +23,8 @@ const agentEnv = "PORTOLAN_BENCH_AGENT"
 type Agent struct {
 	*cluster
 
+	// isRelease is set if the node runs the programs of a release.
+	isRelease bool
 	// pods are the labeled pods, and connections are their open connections.
 	pods        []*node.Pod
 	connections []*openConnection
@@ -79,7 +81,7 @@ func (a *Agent) Start(o AgentOptions, _ *None) error {
 	return a.runStep(func(tb testing.TB) {
 		tb.Helper()
 		r := &rig{bin: o.Bin, envoy: o.Envoy}
-		a.cluster = startControlPlane(tb, r)
+		a.cluster, a.isRelease = startControlPlane(tb, r), o.Programs != o.Bin
 		a.CreateNamespace(tb, labeled, annotation.KeyServices)
 		r.bin = tb.TempDir()
 		link := func(dir, name string) error { return os.Symlink(filepath.Join(dir, name), filepath.Join(r.bin, name)) }

@@ -78,7 +78,11 @@ func (a *Agent) MeasureWindow(w Window, usage *NodeUsage) error {
 // The plugin asks only one node for the services.
 func (a *Agent) fetchReading(tb testing.TB) time.Duration {
 	tb.Helper()
-	cmd := exec.CommandContext(tb.Context(), a.node.Binary("registrar"), "console", "--node", "-o", "json", "--services=false", "--gzip", "--namespaces=")
+	args := []string{"console", "--node", "-o", "json", "--services=false"}
+	if !a.isRelease { // v0.6.0 lacks these flags
+		args = append(args, "--gzip", "--namespaces=")
+	}
+	cmd := exec.CommandContext(tb.Context(), a.node.Binary("registrar"), args...)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		tb.Fatalf("fetch a reading: %v: %s", err, out)
 	}
