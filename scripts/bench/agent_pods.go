@@ -77,11 +77,7 @@ func (a *Agent) Fill(_ None, _ *None) error {
 			s := a.exposePods(tb, clients[0], servers...)
 			for _, client := range clients {
 				for _, port := range []uint16{httpPort, tcpPort} {
-					conn, err := node.Dial(tb.Context(), client.Netns, "tcp4", s.Address(port))
-					must(tb, err)
-					open := &openConnection{Conn: conn, reader: bufio.NewReader(conn)}
-					must(tb, open.sendRequest())
-					a.connections = append(a.connections, open)
+					a.connections = append(a.connections, dialAndSend(tb, client, s.Address(port)))
 				}
 			}
 		}
@@ -103,6 +99,16 @@ type openConnection struct {
 	net.Conn
 
 	reader *bufio.Reader
+}
+
+// dialAndSend opens a connection from a pod, and sends its first request.
+func dialAndSend(tb testing.TB, client *node.Pod, address string) *openConnection {
+	tb.Helper()
+	conn, err := node.Dial(tb.Context(), client.Netns, "tcp4", address)
+	must(tb, err)
+	open := &openConnection{Conn: conn, reader: bufio.NewReader(conn)}
+	must(tb, open.sendRequest())
+	return open
 }
 
 func (c *openConnection) sendRequest() error {

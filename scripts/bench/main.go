@@ -35,6 +35,7 @@ func allRows() []measure.Row[*rig] {
 		{Name: "service-add", Measure: scripted(addOfLabeledPod), Purpose: "How much the label for Services delays ADD"},
 		{Name: "service-scale", Measure: scripted(manyKubernetesServices), Purpose: "What many Kubernetes Services cost a node"},
 		{Name: "routed-request", Measure: scripted(measureRoutedRequest), Purpose: "What a route adds to a request"},
+		{Name: "headless", Measure: scripted(measureHeadless), Purpose: "What a request and an idle connection to the pod of a headless Service cost"},
 		{Name: "least-request", Measure: scripted(measureLeastRequest), Purpose: "Whether least request avoids a slow pod, and what it costs"},
 		{Name: "flood", Measure: scripted(measureFlood), Purpose: "How much a flooding pod delays its neighbors"},
 		{Name: "route-scale", Measure: scripted(measureManyRoutes), Purpose: "What many routes cost a node"},
