@@ -71,11 +71,11 @@ func (l *nodeLife) compareIdleRegistrars() []measure.Figure {
 	}
 	full, crowded := percent(l.full), percent(l.crowded)
 	return []measure.Figure{
-		compareVersions(what, full, unit, 1.0/3),
+		compareVersions(what, full, unit, maxReleaseCost),
 		limitGrowth(compareVersions(fmt.Sprintf("%s and %d more sockets on the node", what, extraSockets), crowded, unit, 0),
 			crowded[0]/full[0], 2, "without the sockets"),
 		compareVersions(fmt.Sprintf("%s, each probed every %s", what, probeInterval), percent(l.probed), unit, 0),
-		compareVersions("what top --watch adds to the registrar", measure.Minus(percent(l.watched), full), unit, 1.0/3),
+		compareVersions("what top --watch adds to the registrar", measure.Minus(percent(l.watched), full), unit, maxReleaseCost),
 		compareVersions("the commands that top --watch runs in the registrar's container",
 			mapValues(l.watched, func(u NodeUsage) float64 { return u.ReaderPercent }), unit, 0),
 	}
@@ -91,8 +91,8 @@ func (l *nodeLife) compareAdds() []measure.Figure {
 	registrar := func(c AddCost) time.Duration { return c.Registrar }
 	first, last := medians(l.firstAdds, registrar), medians(l.lastAdds, registrar)
 	return []measure.Figure{
-		compareVersions("ADD on a nearly empty node, CPU time of Envoy's main thread", medians(l.firstAdds, envoy), "ms", 0.8),
-		compareVersions("ADD on a full node, CPU time of Envoy's main thread", medians(l.lastAdds, envoy), "ms", 0.8),
+		compareVersions("ADD on a nearly empty node, CPU time of Envoy's main thread", medians(l.firstAdds, envoy), "ms", maxReleaseCost),
+		compareVersions("ADD on a full node, CPU time of Envoy's main thread", medians(l.lastAdds, envoy), "ms", maxReleaseCost),
 		compareVersions("ADD on a nearly empty node, the registrar's CPU time", first, "ms", 0),
 		limitGrowth(compareVersions("ADD on a full node, the registrar's CPU time", last, "ms", 0), last[0]/first[0], maxAddGrowth, "on a nearly empty node"),
 	}

@@ -121,7 +121,7 @@ func compareVersions(what string, values []float64, unit string, aim float64) me
 	figure.Measured = fmt.Sprintf("%.2fx (%s)", values[0]/values[1], figure.Measured)
 	figure.Compared = fmt.Sprintf("%s (%.3g %s)", latestRelease, values[1], unit)
 	if aim != 0 {
-		figure.OK, figure.Aim = values[0] <= aim*values[1], fmt.Sprintf("<= %.2gx", aim)
+		figure.OK, figure.Aim = values[0] <= aim*values[1], fmt.Sprintf("<= %gx", aim)
 	}
 	return figure
 }
