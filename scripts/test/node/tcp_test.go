@@ -98,8 +98,13 @@ func TestRawTCPServerDisappears(t *testing.T) {
 	callers, host := map[streamPath]net.Conn{}, s.server.meshName+":8080"
 	for _, path := range []streamPath{byService, byHostname} {
 		wait.Until(t, "the HTTP port responds by "+string(path), func() bool {
-			callers[path] = dialFrom(t, s.client, s.findAddress(path, 8080))
-			return tryHTTP(t.Context(), callers[path], host) == admitted
+			conn, err := node.Dial(t.Context(), s.client.Netns, "tcp", s.findAddress(path, 8080))
+			if err != nil { // the port counts as closed until the registrar has seen the new listener
+				return false
+			}
+			t.Cleanup(func() { _ = conn.Close() })
+			callers[path] = conn
+			return tryHTTP(t.Context(), conn, host) == admitted
 		})
 	}
 
