@@ -66,11 +66,9 @@ func (c *cluster) measureIdleEnvoy(tb testing.TB, client *node.Pod, address stri
 	for i := range connections {
 		connections[i] = dialAndSend(tb, client, address)
 	}
-	before, err := measure.CPUTime(c.node.Envoy.Pid())
-	must(tb, err)
+	before := readCPUTime(tb, c.node.Envoy.Pid())
 	sleep(tb, idleWindow)
-	after, err := measure.CPUTime(c.node.Envoy.Pid())
-	must(tb, err)
+	after := readCPUTime(tb, c.node.Envoy.Pid())
 	for _, conn := range connections {
 		must(tb, conn.sendRequest()) // a connection that had closed would have cost nothing
 		must(tb, conn.Close())
