@@ -5,12 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"sync"
-	"time"
 
 	"github.com/containernetworking/plugins/pkg/ns"
 	"github.com/google/nftables"
-	"github.com/mdlayher/netlink"
-	"golang.org/x/sys/unix"
 
 	"github.com/portolan-mesh/portolan/plugins/nft"
 )
@@ -26,7 +23,6 @@ type Alive struct {
 	mu    sync.Mutex // guards what follows
 	netns ns.NetNS
 	conn  *nftables.Conn // nil before the first use and after an error
-	sock  *netlink.Conn  // conn's socket, for its deadline
 	found bool           // the set was found through conn
 }
 
@@ -90,11 +86,8 @@ func (a *Alive) updateElement(keep bool) error {
 	if err == nil {
 		return nil
 	}
-	if errors.Is(err, unix.ENOENT) {
-		err = ErrNoTable
-	}
-	a.closeLocked() // responses to this transaction may still arrive
-	return err
+	a.closeLocked()
+	return replaceNotExist(err)
 }
 
 // aliveSet is the set that holds the port of DNS while it is redirected.
@@ -141,29 +134,24 @@ func (a *Alive) findSetLocked() error {
 	return err
 }
 
-// dialLocked opens the socket, which stays in the namespace, and sets the
-// deadline of the next exchange.
+// dialLocked opens the socket, which stays in the namespace. Rejected: nft.Dial, whose connections expire.
 func (a *Alive) dialLocked() error {
-	if a.conn == nil {
-		err := a.netns.Do(func(ns.NetNS) error {
-			conn, err := nftables.New(nftables.AsLasting(), nftables.WithSockOptions(func(s *netlink.Conn) error {
-				a.sock = s
-				return nil
-			}))
-			a.conn = conn
-			return err
-		})
-		if err != nil {
-			a.conn = nil
-			return fmt.Errorf("open nftables: %w", err)
-		}
+	if a.conn != nil {
+		return nil
 	}
-	return a.sock.SetDeadline(time.Now().Add(ioTimeout))
+	err := a.netns.Do(func(ns.NetNS) (err error) {
+		a.conn, err = nftables.New(nftables.AsLasting())
+		return err
+	})
+	if err != nil {
+		return fmt.Errorf("open nftables: %w", err)
+	}
+	return nil
 }
 
 func (a *Alive) closeLocked() {
 	if a.conn != nil {
 		nft.CloseLate(a.conn)
 	}
-	a.conn, a.sock, a.found = nil, nil, false
+	a.conn, a.found = nil, false
 }

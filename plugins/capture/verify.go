@@ -4,10 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
-	"slices"
 
 	"github.com/google/nftables"
-	"github.com/google/nftables/expr"
 	"github.com/vishvananda/netlink"
 
 	"github.com/portolan-mesh/portolan/plugins/netns"
@@ -138,7 +136,7 @@ func verifyRules(c *nftables.Conn, table *nftables.Table, spec chainSpec) error 
 		return fmt.Errorf("list rules of chain %s: %w", spec.name, err)
 	}
 	for i, want := range spec.rules {
-		if i >= len(rules) || !sameExprs(rules[i].Exprs, want.exprs) {
+		if i >= len(rules) || !reflect.DeepEqual(rules[i].Exprs, want.exprs) {
 			return &MissingError{Kind: "rule", Name: fmt.Sprintf("%d of chain %s (%s)", i+1, spec.name, want.comment)}
 		}
 	}
@@ -146,16 +144,6 @@ func verifyRules(c *nftables.Conn, table *nftables.Table, spec chainSpec) error 
 		return &MissingError{Kind: "rule", Name: fmt.Sprintf("%d of chain %s (unexpected extra rule)", len(spec.rules)+1, spec.name)}
 	}
 	return nil
-}
-
-// sameExprs compares expressions as the kernel returns them with ours.
-func sameExprs(got, want []expr.Any) bool {
-	return slices.EqualFunc(got, want, func(g, w expr.Any) bool {
-		if ct, ok := w.(*expr.Ct); ok && ct.SourceRegister {
-			w = &expr.Ct{Key: ct.Key} // the library does not decode the source register
-		}
-		return reflect.DeepEqual(g, w)
-	})
 }
 
 func verifyRoutes(h *netlink.Handle, cfg Config) error {

@@ -13,9 +13,10 @@ import (
 
 const (
 	// connTimeout limits all exchanges of a connection together. The largest configuration needs up to a second of
-	// CPU time, which can take much longer on a busy machine.
+	// CPU time, which can take much longer on a busy machine. It applies only to writes: the kernel has answered when a write
+	// returns, and after a read deadline the library would try forever to read that answer.
 	connTimeout = time.Minute
-	// bufferLimit is the limit of a connection's send and receive buffers. The kernel acknowledges every message of a
+	// bufferLimit is the limit of a connection's send and receive buffers. The kernel echoes every new rule of a
 	// transaction, and rejects a transaction that is larger than the send buffer.
 	bufferLimit = 64 << 20
 )
@@ -26,7 +27,7 @@ func Dial() (*nftables.Conn, *netlink.Conn, error) {
 	var socket *netlink.Conn
 	conn, err := nftables.New(nftables.AsLasting(), nftables.WithSockOptions(func(c *netlink.Conn) error {
 		socket = c
-		return errors.Join(c.SetReadBuffer(bufferLimit), c.SetWriteBuffer(bufferLimit), c.SetDeadline(time.Now().Add(connTimeout)))
+		return errors.Join(c.SetReadBuffer(bufferLimit), c.SetWriteBuffer(bufferLimit), c.SetWriteDeadline(time.Now().Add(connTimeout)))
 	}))
 	if err != nil {
 		return nil, nil, fmt.Errorf("open nftables: %w", err)

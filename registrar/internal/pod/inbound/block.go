@@ -20,12 +20,8 @@ import (
 // BlockTable is the table, of the family inet, with the connections that Block has cut off in a pod.
 const BlockTable = "portolan_blocked"
 
-const (
-	// deleteElement is NFT_DYNSET_OP_DELETE.
-	deleteElement = 2
-	// elementsPerMessage keeps a list of set elements below the 64 KiB of a netlink attribute.
-	elementsPerMessage = 512
-)
+// deleteElement is NFT_DYNSET_OP_DELETE.
+const deleteElement = 2
 
 // Block is like connection.ResetOne, for a kernel without INET_DIAG_DESTROY. The connection passes no more data in either
 // direction, and the pod's socket gets a reset. The peer gets a reset only when it next sends a packet. A namespace that
@@ -96,10 +92,8 @@ func queueConnections(queue queueElements, buildSet func(v4 bool) nftables.Set, 
 				elements = append(elements, nftables.SetElement{Key: encodeBlockKey(t)})
 			}
 		}
-		for chunk := range slices.Chunk(elements, elementsPerMessage) {
-			if err := queue(new(buildSet(v4)), chunk); err != nil {
-				return err
-			}
+		if err := queue(new(buildSet(v4)), elements); err != nil {
+			return err
 		}
 	}
 	return nil
@@ -109,7 +103,7 @@ func queueConnections(queue queueElements, buildSet func(v4 bool) nftables.Set, 
 func unblockClosed(c conn, path string) error {
 	var closed []conntrack.Tuple
 	for _, v4 := range []bool{true, false} {
-		elements, err := c.GetSetElements(new(buildBlockSet(v4)))
+		elements, err := c.listElements(buildBlockSet(v4))
 		if err != nil {
 			return err
 		}

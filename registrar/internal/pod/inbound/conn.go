@@ -42,6 +42,14 @@ func (c conn) dump(kind netlink.HeaderType, family byte, filter []netlink.Attrib
 	})
 }
 
+func (c conn) listElements(set nftables.Set) ([]nftables.SetElement, error) {
+	elements, err := c.GetSetElements(&set)
+	if err != nil {
+		return nil, fmt.Errorf("list set %s: %w", set.Name, replaceNotExist(err))
+	}
+	return elements, nil
+}
+
 // listRules returns a chain's rules without their expressions, or none if the chain does not exist. Rejected: GetRules,
 // which spends milliseconds of every ADD on decoding the expressions.
 func (t table) listRules(c conn, chainName string) ([]*nftables.Rule, error) {

@@ -87,13 +87,9 @@ func readOutside(c conn, path string, selects func(netip.AddrPort) bool) (t Outs
 func readDestinations(c conn, kind string) (map[Destination]Counter, error) {
 	out := map[Destination]Counter{}
 	for _, v4 := range []bool{true, false} {
-		set := buildOutsideSet(kind, v4)
-		elements, err := c.GetSetElements(&set)
-		if errors.Is(err, unix.ENOENT) {
-			err = errNoObject
-		}
+		elements, err := c.listElements(buildOutsideSet(kind, v4))
 		if err != nil {
-			return nil, fmt.Errorf("list set %s: %w", set.Name, err)
+			return nil, err
 		}
 		now := time.Now()
 		for _, e := range elements {

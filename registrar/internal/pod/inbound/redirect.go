@@ -26,8 +26,6 @@ func (f Filter) buildRedirectRules() (out []rule) {
 		if e.Port == access.OtherPorts || e.Callers.Anyone {
 			continue
 		}
-		// google/nftables v0.3.0 sends the direction in four bytes instead of one, so the kernel logs "attribute type 3 has an
-		// invalid length". The kernel reads the first byte, which is correct for the original direction.
 		dialed := append(nft.MatchL4Proto(unix.IPPROTO_TCP),
 			&expr.Ct{Key: expr.CtKeyPROTODST, Register: unix.NFT_REG_1}, nft.Equal(binary.BigEndian.AppendUint16(nil, e.Port)))
 		for _, all := range []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0), netip.PrefixFrom(netip.IPv6Unspecified(), 0)} {

@@ -143,9 +143,8 @@ func (t table) apply(c conn, state tableState) error {
 // queueObjects queues everything but the rules. Objects that already exist keep their content.
 func (t table) queueObjects(c conn) error {
 	created := c.AddTable(t.toTable())
-	for i, set := range t.sets {
-		// Assign the ID here, because the library would use a counter that all connections share without a lock.
-		set.Table, set.ID = created, uint32(i+1)
+	for _, set := range t.sets {
+		set.Table = created
 		if err := c.AddSet(&set, nil); err != nil {
 			return fmt.Errorf("set %s: %w", set.Name, err)
 		}
@@ -159,17 +158,20 @@ func (t table) queueObjects(c conn) error {
 	return nil
 }
 
-// errNoObject replaces ENOENT from a transaction. That error is an fs.ErrNotExist, which callers take for a deleted
+// errNoObject replaces ENOENT from nftables. That error is an fs.ErrNotExist, which callers take for a deleted
 // pod, but it can also mean that the kernel lacks a module.
 var errNoObject = errors.New("the kernel lacks a module, or another process changed the table")
 
-func (t table) commit(c conn) error {
-	err := c.Flush()
+func replaceNotExist(err error) error {
 	if errors.Is(err, unix.ENOENT) {
-		err = errNoObject
+		return errNoObject
 	}
-	if err != nil {
-		return fmt.Errorf("program table inet %s: %w", t.name, err)
+	return err
+}
+
+func (t table) commit(c conn) error {
+	if err := c.Flush(); err != nil {
+		return fmt.Errorf("program table inet %s: %w", t.name, replaceNotExist(err))
 	}
 	return nil
 }

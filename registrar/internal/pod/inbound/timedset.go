@@ -45,11 +45,8 @@ func (t table) createWithSets(c conn, sets []nftables.Set, collectInterval time.
 	for i := 0; i < len(batch) && err == nil; i++ { // the kernel acknowledges each message inside the batch
 		_, err = c.socket.Receive()
 	}
-	if errors.Is(err, unix.ENOENT) {
-		err = errNoObject
-	}
 	if err != nil {
-		return fmt.Errorf("create the sets of table inet %s: %w", t.name, err)
+		return fmt.Errorf("create the sets of table inet %s: %w", t.name, replaceNotExist(err))
 	}
 	return nil
 }

@@ -166,9 +166,9 @@ func (t tally) readSets(c conn, last map[netip.AddrPort]time.Time) (out counts, 
 	out = counts{}
 	for i, set := range t.listSets() {
 		set.Table = table{name: PodTable}.toTable()
-		elements, err := c.GetSetElements(&set)
+		elements, err := c.listElements(set)
 		if err != nil {
-			return nil, false, fmt.Errorf("list set %s: %w", set.Name, err)
+			return nil, false, err
 		}
 		if i == 0 && len(elements) == 0 { // ports never expire, so there are no clients either
 			break
