@@ -88,8 +88,11 @@ func (d *draft) reviewComponents() {
 
 // listRefused returns the calls that got through to another service, on a port that this service has too, and that the rule refuses.
 func (d *draft) listRefused(other Service) (refused []access.Call) {
+	if d.rule == nil {
+		return nil
+	}
 	for _, p := range other.Ports {
-		if d.rule == nil || !slices.ContainsFunc(d.service.Ports, func(own Port) bool { return own.Number == p.Number }) {
+		if !slices.ContainsFunc(d.service.Ports, func(own Port) bool { return own.Number == p.Number }) {
 			continue
 		}
 		for _, seen := range p.Callers {

@@ -90,7 +90,7 @@ type resolver struct {
 	isCilium  bool
 	byKey     map[model.ServiceKey]*kubectl.RoutedService
 	byAddress map[netip.Addr]*kubectl.RoutedService
-	// isPod has only the namespace's own pods.
+	// isPod has only the namespace's own pods and the Services' endpoints.
 	isPod, isNode, isAPIServer map[netip.Addr]bool
 }
 
@@ -293,7 +293,7 @@ func (r resolver) allowBackends(a *allowance) {
 // isUncounted reports whether Envoy may call endpoints of a Service that are not mesh pods. Such calls do not count as outside calls.
 func (r resolver) isUncounted(s *kubectl.RoutedService) bool {
 	// The mesh carries a Service without a selector only if one of its endpoints is a mesh pod.
-	isPod := func(e endpoint) bool { return r.isPodAddress(e.address) || e.hasPod && !r.isNode[e.address] }
+	isPod := func(e endpoint) bool { return r.isPodAddress(e.address) }
 	return s.IsBackend || s.IsManual && (len(s.Spec.Selector) > 0 || slices.ContainsFunc(listEndpoints(s, port{}), isPod))
 }
 

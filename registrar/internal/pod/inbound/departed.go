@@ -44,15 +44,12 @@ func findDeparted(list connection.Lister, path string, departed map[netip.Addr]b
 	}
 	// The redirect can change the source port, so only conntrack pairs the two ends.
 	flows, err := findFlows(path, clients)
-	dialed := map[conntrack.Tuple]netip.Addr{}
-	for _, fl := range flows {
-		if from := fl.Reply.From; departed[fl.Original.To.Addr()] && from.Addr().IsLoopback() && from.Port() == port.ServicesHTTP {
-			dialed[fl.Reply] = fl.Original.To.Addr()
+	for to, accepted := range groupByDialed(keepAccepted(slices.Clone(all), port.ServicesHTTP), flows) {
+		if !departed[to.Addr()] {
+			continue
 		}
-	}
-	for _, c := range all {
-		if to, ok := dialed[conntrack.Tuple{From: c.Local, To: c.Remote}]; ok && c.IsEstablished() {
-			found = append(found, acceptedCall{c, to})
+		for _, c := range accepted {
+			found = append(found, acceptedCall{c, to.Addr()})
 		}
 	}
 	return found, err

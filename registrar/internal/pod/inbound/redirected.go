@@ -35,9 +35,7 @@ func ListRedirected(path string, port uint16) ([]netip.AddrPort, error) {
 // A namespace that no longer exists has none.
 func GroupRedirected(path string, ports ...uint16) (map[netip.AddrPort][]connection.Open, error) {
 	open, err := connection.List(path)
-	open = slices.DeleteFunc(open, func(c connection.Open) bool {
-		return !c.IsEstablished() || !c.Local.Addr().IsLoopback() || !slices.Contains(ports, c.Local.Port())
-	})
+	open = keepAccepted(open, ports...)
 	var flows []conntrack.Flow
 	if len(open) > 0 {
 		flows, err = findFlows(path, open)
@@ -45,15 +43,27 @@ func GroupRedirected(path string, ports ...uint16) (map[netip.AddrPort][]connect
 	if err != nil && !errors.Is(err, netns.ErrGone) && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("list redirected connections: %w", err)
 	}
+	return groupByDialed(open, flows), nil
+}
+
+// keepAccepted deletes all but the established connections that these ports on loopback have accepted.
+func keepAccepted(open []connection.Open, ports ...uint16) []connection.Open {
+	return slices.DeleteFunc(open, func(c connection.Open) bool {
+		return !c.IsEstablished() || !c.Local.Addr().IsLoopback() || !slices.Contains(ports, c.Local.Port())
+	})
+}
+
+// groupByDialed omits the connections that have none of the flows.
+func groupByDialed(accepted []connection.Open, flows []conntrack.Flow) map[netip.AddrPort][]connection.Open {
 	dialed := make(map[conntrack.Tuple]netip.AddrPort, len(flows))
 	for _, fl := range flows {
 		dialed[fl.Reply] = fl.Original.To
 	}
 	out := map[netip.AddrPort][]connection.Open{}
-	for _, c := range open {
+	for _, c := range accepted {
 		if to, ok := dialed[conntrack.Tuple{From: c.Local, To: c.Remote}]; ok {
 			out[to] = append(out[to], c)
 		}
 	}
-	return out, nil
+	return out
 }
