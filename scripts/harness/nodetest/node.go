@@ -5,6 +5,7 @@ package nodetest
 import (
 	"cmp"
 	"context"
+	"net/url"
 	"os"
 	"path/filepath"
 	"strings"
@@ -36,9 +37,28 @@ func Start(tb testing.TB, options node.Options) *node.Node {
 		}
 		if tb.Failed() {
 			n.DumpLogs(os.Stderr, 40)
+			if err := saveLogs(tb, n); err != nil {
+				tb.Errorf("save the node's logs: %v", err)
+			}
 		}
 	})
 	return n
+}
+
+// saveLogs keeps more of the logs than the output has room for, because the sandbox's files end with the test.
+func saveLogs(tb testing.TB, n *node.Node) error {
+	tb.Helper()
+	dir := filepath.Join(Bin(tb), "results")
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return err
+	}
+	file, err := os.CreateTemp(dir, url.PathEscape(tb.Name())+"-*.log")
+	if err != nil {
+		return err
+	}
+	n.DumpLogs(file, 10_000)
+	tb.Logf("the node's logs are in %s", file.Name())
+	return file.Close()
 }
 
 // Bin returns the directory of the release builds.
