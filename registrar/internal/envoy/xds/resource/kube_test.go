@@ -131,3 +131,18 @@ func FuzzParseKubeBackend(f *testing.F) {
 		}
 	})
 }
+
+// The module closes idle connections while a dialed pod's endpoint is degraded, so Envoy must not delay the news that it listens again.
+func TestPodClusterMergesNoUpdates(t *testing.T) {
+	t.Parallel()
+	p := resourcetest.KubePorts()[0]
+	p.Endpoints = p.Endpoints[:1]
+	p.IsPod, p.At = true, p.Endpoints[0].Target
+	c, err := resource.KubeCluster(p)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if window := c.GetCommonLbConfig().GetUpdateMergeWindow(); window == nil || window.AsDuration() != 0 {
+		t.Errorf("update_merge_window is %v, want an explicit 0", window)
+	}
+}
