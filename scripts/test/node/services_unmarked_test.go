@@ -2,6 +2,7 @@ package node
 
 import (
 	"bufio"
+	"errors"
 	"fmt"
 	"io"
 	"net/netip"
@@ -148,6 +149,29 @@ func TestMarkAndReconnect(t *testing.T) {
 	awaitIdentity(t, client, atPod(8080), true)
 	awaitIdentity(t, foreign, api.Address(80), true)
 	awaitProtocolFindings(t, n)
+}
+
+// A Service that gets a ClusterIP while the registrar is down does not inherit what was observed there. Marking its port could
+// break its server.
+func TestObservationsOfFormerService(t *testing.T) {
+	c := startServicesCluster(t)
+	n, client, server := c.node, c.addBuyer(t), c.addServer(t, "server")
+	nodetest.AwaitCaptured(t, client, server)
+	create := func(name string, target int32, clusterIP string) *controlplane.Service {
+		s := c.CreateService(t, shop, name, corev1.ServiceSpec{ClusterIP: clusterIP, Ports: []corev1.ServicePort{controlplane.Port("main", 80, target)}})
+		s.SetEndpoints(t, server)
+		return s
+	}
+	web, kept := create("web", 8080, ""), create("kept", 8080, "")
+	route{client, web.Address(80), probeHTTP}.await(t, server)
+	route{client, kept.Address(80), probeHTTP}.await(t, server)
+	awaitProtocolFindings(t, n, `shop: kept:80 and web:80 carry HTTP .*`)
+
+	must(t, n.Registrar.Stop(t.Context()))
+	web.Delete(t)
+	create("db", 5432, web.Object.Spec.ClusterIP)
+	must(t, errors.Join(n.StartRegistrar(t.Context()), n.WaitReady(t.Context())))
+	awaitProtocolFindings(t, n, `shop: kept:80 carries HTTP .*`)
 }
 
 // runPrinted runs a kubectl command that a tool has printed. A shell splits it, as it would for a user.

@@ -18,7 +18,10 @@ const servicesListTimeout = 5 * time.Second
 
 // buildKubeConfig returns the publisher's components for Kubernetes Services and pod addresses.
 func (d *daemon) buildKubeConfig() kube.Options {
-	cfg := kube.Options{Node: d.cfg.Mesh.Node, Destinations: d.capture.Destinations, ListTimeout: servicesListTimeout, LacksIPv6: d.kernel.LacksIPv6}
+	cfg := kube.Options{
+		Node: d.cfg.Mesh.Node, ListTimeout: servicesListTimeout, LacksIPv6: d.kernel.LacksIPv6,
+		Destinations: d.capture.Destinations, DropObservations: d.capture.Destinations.DropObservations,
+	}
 	if d.cluster != nil {
 		log := d.componentLogger("services")
 		cfg.Source = servicesource.New(servicesource.Config{Client: d.cluster.client, Leaving: d.isUninstalling, Log: log})

@@ -80,14 +80,15 @@ func pinObserver(path string, services, pods *ebpf.Map) error {
 	return errors.Join(program.Pin(path), program.Close())
 }
 
-// dropDeleted deletes the counts of deleted ports and pods, because another Service or pod can get the address.
-func (o *observer) dropDeleted(changes map[netip.AddrPort]model.Destination) {
+// DropObservations deletes the counts of entries, because another Service or pod can get their address. A pod's entry for port 0
+// stands for all of its ports.
+func (t *Table) DropObservations(vacated []netip.AddrPort) {
+	o := &t.observer
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	deletedPods := map[netip.Addr]bool{}
-	for at, d := range changes {
+	for _, at := range vacated {
 		switch {
-		case d != model.NotCaptured:
 		case at.Port() == 0:
 			deletedPods[at.Addr().Unmap()] = true
 		case o.services != nil:

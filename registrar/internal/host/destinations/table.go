@@ -193,12 +193,14 @@ func (t *Table) writeEntries(m *ebpf.Map, changes map[netip.AddrPort]model.Desti
 			first = cmp.Or(first, t.putEntry(m, at, d))
 		}
 	}
+	var deleted []netip.AddrPort
 	for at, d := range changes {
 		if d == model.NotCaptured {
 			first = cmp.Or(first, deleteEntry(m, at))
+			deleted = append(deleted, at)
 		}
 	}
-	t.observer.dropDeleted(changes)
+	t.DropObservations(deleted)
 	return first
 }
 

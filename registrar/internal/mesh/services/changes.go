@@ -23,6 +23,9 @@ type Changes struct {
 	// New are the new ports of Services, captured or not. With port 0, it also has the newly captured addresses of the pods that
 	// have model.FromStartKey.
 	New []netip.AddrPort
+	// Vacated are the former entries of the addresses that have lost their Service or pod. If the next owner has the same
+	// entry, Destinations does not show the change.
+	Vacated []netip.AddrPort
 	// Endpoints counts the endpoints of the changed Services, as a measure of the work.
 	Endpoints int
 }
@@ -77,6 +80,7 @@ func (e *Engine) TakeChanges() Changes {
 				out.Endpoints += len(l.slice.Ports) / portsPerEndpoint
 			}
 		}
+		out.Vacated = e.formerOwners.appendVacated(out.Vacated, ip, a)
 		diffEntries(out.Destinations, ip, a.reported, entries)
 		e.setReported(a, entries, namespace)
 		e.releaseAddress(ip, a)
@@ -84,6 +88,7 @@ func (e *Engine) TakeChanges() Changes {
 	e.Pods.takeHeadless(&out)
 	// A cleared map would keep its size, and iterating over it would cost as much as the largest change so far.
 	e.dirty, e.formerPorts, e.newPorts = map[netip.Addr]struct{}{}, nil, nil
+	e.formerOwners = formerOwners{}
 	slices.SortFunc(out.Ports, func(a, b Port) int { return cmp.Or(a.At.Compare(b.At), a.Service.Compare(b.Service)) })
 	out.Ports = slices.Compact(out.Ports)
 	return out

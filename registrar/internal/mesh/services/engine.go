@@ -66,8 +66,9 @@ type Engine struct {
 	failingOver map[model.ServiceKey]annotation.PortFailover
 	offers      peerOffers
 
-	// dirty, formerPorts and newPorts collect the work for TakeChanges, and changedSpecs for TakeChangedSpecs.
+	// dirty, formerOwners, formerPorts and newPorts collect the work for TakeChanges, and changedSpecs for TakeChangedSpecs.
 	dirty        map[netip.Addr]struct{}
+	formerOwners formerOwners
 	formerPorts  []Port
 	newPorts     []netip.AddrPort
 	changedSpecs map[model.ServiceKey]struct{}
@@ -93,6 +94,7 @@ func New(node, zone string) *Engine {
 		offers:          newPeerOffers(),
 		changedSpecs:    map[model.ServiceKey]struct{}{},
 		dirty:           map[netip.Addr]struct{}{},
+		formerOwners:    formerOwners{},
 		unsavedServices: map[model.ServiceKey]struct{}{},
 		unsavedSlices:   map[model.SliceKey]struct{}{},
 	}
@@ -216,6 +218,7 @@ func (e *Engine) setService(s *model.KubeService) {
 	e.unsavedServices[s.Key] = struct{}{}
 	for _, ip := range s.ClusterIPs {
 		a := e.ensureAddress(ip)
+		e.formerOwners.remember(ip, a)
 		a.services = append(a.services, s)
 	}
 	for _, slice := range e.slicesOf[s.Key] {
@@ -234,6 +237,7 @@ func (e *Engine) deleteService(key model.ServiceKey) {
 	e.touchSpec(key)
 	for _, ip := range s.ClusterIPs {
 		a := e.addresses[ip]
+		e.formerOwners.remember(ip, a)
 		a.services = slices.DeleteFunc(a.services, func(o *model.KubeService) bool { return o == s })
 	}
 	e.formerPorts = append(e.formerPorts, listPorts(s)...)

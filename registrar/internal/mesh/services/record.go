@@ -71,6 +71,7 @@ func (e *Engine) SetRecord(ep model.Endpoint) {
 	e.records[r.uid] = r
 	for _, ip := range r.addresses {
 		a := e.ensureAddress(ip)
+		e.formerOwners.remember(ip, a)
 		a.records = append(a.records, r)
 		slices.SortFunc(a.records, compareClaims)
 		e.touchAddress(ip, a)
@@ -90,6 +91,7 @@ func (e *Engine) DeleteRecord(uid string) {
 	delete(e.records, uid)
 	for _, ip := range r.addresses {
 		a := e.addresses[ip]
+		e.formerOwners.remember(ip, a)
 		a.records = slices.DeleteFunc(a.records, func(o *record) bool { return o == r })
 		e.touchAddress(ip, a)
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/portolan-mesh/portolan/registrar/internal/envoy/xds/cache"
@@ -34,6 +35,8 @@ type destinationState struct {
 	pending map[netip.AddrPort]model.Destination
 	// writing holds the changes of the write in progress.
 	writing map[netip.AddrPort]model.Destination
+	// vacated are the entries whose observations are about an earlier Service or pod.
+	vacated []netip.AddrPort
 	// complete is set once all entries were written, until a write fails or the watch stops.
 	complete bool
 	// changed is closed and replaced when complete is set.
@@ -54,10 +57,22 @@ func (d *destinationState) add(changes map[netip.AddrPort]model.Destination, inp
 	return len(changes) > 0
 }
 
+// addVacated is like add.
+func (d *destinationState) addVacated(entries []netip.AddrPort) bool {
+	if !d.used {
+		return false
+	}
+	d.vacated = append(d.vacated, entries...)
+	return len(entries) > 0 && d.err == nil
+}
+
 func (d *destinationState) invalidate() { d.pending, d.complete = nil, false }
 
 // writeDestinations brings the destination map up to date. Only one goroutine calls it.
 func (p *Publisher) writeDestinations(ctx context.Context) {
+	if vacated := p.takeVacated(); len(vacated) > 0 {
+		p.cfg.DropObservations(vacated)
+	}
 	write := p.planWrite(ctx)
 	if write == nil {
 		return
@@ -81,6 +96,19 @@ func (p *Publisher) writeDestinations(ctx context.Context) {
 		close(d.changed)
 		d.changed = make(chan struct{})
 	}
+}
+
+func (p *Publisher) takeVacated() []netip.AddrPort {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	d := &p.destinations
+	vacated := d.vacated
+	d.vacated = nil
+	// The deletion of an entry drops its observations too, and each search for a pod's reads a whole map.
+	return slices.DeleteFunc(vacated, func(at netip.AddrPort) bool {
+		next, isPending := d.pending[at]
+		return isPending && next == model.NotCaptured
+	})
 }
 
 // planWrite returns the next write of the destination map, to be called without mu, or nil if none is due.

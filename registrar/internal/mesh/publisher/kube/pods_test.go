@@ -2,6 +2,7 @@ package kube
 
 import (
 	"net/netip"
+	"slices"
 	"testing"
 
 	"github.com/portolan-mesh/portolan/api/port"
@@ -100,4 +101,43 @@ type watchedDestinations struct {
 func (d watchedDestinations) Update(changes map[netip.AddrPort]model.Destination) error {
 	d.before()
 	return d.memoryDestinations.Update(changes)
+}
+
+// A pod that takes over an address inherits no observations, although the address stays in the destination map.
+func TestTakeoverDropsObservations(t *testing.T) {
+	t.Parallel()
+	p := newSynced(t, memoryDestinations{})
+	p.cache.Release()
+	var dropped []netip.AddrPort
+	p.cfg.DropObservations = func(vacated []netip.AddrPort) { dropped = append(dropped, vacated...) }
+	ip := netip.MustParseAddr("10.1.0.1")
+	add := func(uid string) registry.Event {
+		return registry.Event{Kind: registry.Upsert, Endpoint: model.Endpoint{
+			UID: uid, Generation: 1, PodName: uid, PodUID: uid, Weight: 1,
+			Identity:  model.Identity{TrustDomain: "aether.internal", Namespace: "shop", Account: "db"},
+			Addresses: []netip.Addr{ip}, Metadata: map[string]string{model.ServicesKey: "true"},
+		}}
+	}
+	remove := func(uid string) registry.Event { return registry.Event{Kind: registry.Delete, UID: uid} }
+	for _, step := range []struct {
+		what   string
+		events []registry.Event
+		drops  bool
+	}{
+		{"the first pod", []registry.Event{add("a")}, false},
+		{"its record again", []registry.Event{add("a")}, false},
+		{"a second record for the address", []registry.Event{add("b")}, true},
+		{"the late deletion of the first", []registry.Event{remove("a")}, false},
+		{"a replacement between two writes", []registry.Event{remove("b"), add("c")}, true},
+		{"a deletion, which the write handles", []registry.Event{remove("c")}, false},
+	} {
+		dropped = nil
+		for _, event := range step.events {
+			p.OnRegistry(event)
+		}
+		p.writeDestinations(t.Context())
+		if slices.Contains(dropped, netip.AddrPortFrom(ip, 0)) != step.drops {
+			t.Errorf("%s: dropped %v", step.what, dropped)
+		}
+	}
 }
