@@ -23,7 +23,7 @@ type Changes struct {
 	// New are the new ports of Services, captured or not. With port 0, it also has the newly captured addresses of the pods that
 	// have model.FromStartKey.
 	New []netip.AddrPort
-	// Vacated are the former entries of the addresses that have lost their Service or pod. If the next owner has the same
+	// Vacated are the ports of the Services, and with port 0 the pods, that have lost their address. If the next owner has the same
 	// entry, Destinations does not show the change.
 	Vacated []netip.AddrPort
 	// Endpoints counts the endpoints of the changed Services, as a measure of the work.

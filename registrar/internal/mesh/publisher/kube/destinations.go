@@ -57,15 +57,6 @@ func (d *destinationState) add(changes map[netip.AddrPort]model.Destination, inp
 	return len(changes) > 0
 }
 
-// addVacated is like add.
-func (d *destinationState) addVacated(entries []netip.AddrPort) bool {
-	if !d.used {
-		return false
-	}
-	d.vacated = append(d.vacated, entries...)
-	return len(entries) > 0 && d.err == nil
-}
-
 func (d *destinationState) invalidate() { d.pending, d.complete = nil, false }
 
 // writeDestinations brings the destination map up to date. Only one goroutine calls it.
@@ -95,6 +86,19 @@ func (p *Publisher) writeDestinations(ctx context.Context) {
 		d.complete = true
 		close(d.changed)
 		d.changed = make(chan struct{})
+		p.kickMap.Send() // for takeVacated
+	}
+}
+
+// noteVacated leaves entries for takeVacated. The caller holds mu.
+func (p *Publisher) noteVacated(entries []netip.AddrPort) {
+	d := &p.destinations
+	if p.cfg.DropObservations == nil || !d.used && !p.cache.Held() { // the cache is held until the local pods are restored
+		return
+	}
+	d.vacated = append(d.vacated, entries...)
+	if len(entries) > 0 && d.complete {
+		p.kickMap.Send()
 	}
 }
 
@@ -102,6 +106,9 @@ func (p *Publisher) takeVacated() []netip.AddrPort {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	d := &p.destinations
+	if !d.written { // the first write opens the kernel's maps
+		return nil
+	}
 	vacated := d.vacated
 	d.vacated = nil
 	// The deletion of an entry drops its observations too, and each search for a pod's reads a whole map.
