@@ -123,7 +123,7 @@ func (p Proposal) listEffects() (notes []string) {
 	}
 	if len(p.Components) > 0 {
 		notes = append(notes, "admits the callers of "+strings.Join(p.Components, ", ")+
-			"; it decides for them on nodes of v0.6.0, and for new components")
+			", because nodes with v0.6.0 ignore their own keys; it also applies to new components")
 	}
 	if len(p.ClosedPorts) > 0 {
 		notes = append(notes, "closes these ports, which had no callers: "+strings.ReplaceAll(strings.Trim(fmt.Sprint(p.ClosedPorts), "[]"), " ", ", "))

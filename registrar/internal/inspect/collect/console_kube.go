@@ -56,7 +56,9 @@ func mergeHeadlessService(s *reading.Service, v services.View) {
 			if slices.ContainsFunc(pod.Ports, func(o reading.PodPort) bool { return o.Number == m.Number }) { // its other IP family
 				continue
 			}
-			addPodPort(pod, &s.Ports[ports[m.Number]], m.Number, m.Ready)
+			counts := &s.Ports[ports[m.Number]]
+			counts.Shared = counts.Shared || m.IsHTTP() && m.Service != v.Key
+			addPodPort(pod, counts, m.Number, m.Ready)
 		}
 	}
 }

@@ -6,8 +6,10 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 
+	"github.com/portolan-mesh/portolan/api/port"
 	"github.com/portolan-mesh/portolan/registrar/internal/inspect/reading"
 	"github.com/portolan-mesh/portolan/registrar/internal/mesh/services"
+	"github.com/portolan-mesh/portolan/registrar/internal/model"
 	"github.com/portolan-mesh/portolan/registrar/internal/setting"
 )
 
@@ -30,6 +32,26 @@ func TestConsoleFailover(t *testing.T) {
 				t.Errorf("%s (-want +got):\n%s", name, diff)
 			}
 		}
+	}
+}
+
+// Requests to a pod count under one of its headless Services, so the others cannot claim that they got none.
+func TestSharedHeadlessPort(t *testing.T) {
+	t.Parallel()
+	first, second := model.ServiceKey{Namespace: "sw", Name: "filer"}, model.ServiceKey{Namespace: "sw", Name: "filer-client"}
+	ports := []services.PortView{{Protocol: port.HTTP, Members: []services.Member{{Number: 8888, Protocol: port.HTTP, Service: first}}}}
+	var views []services.View
+	for _, key := range []model.ServiceKey{first, second} {
+		v := services.View{Reason: services.Headless, Ports: ports}
+		v.Key = key
+		views = append(views, v)
+	}
+	got := map[string]bool{}
+	for _, s := range appendKubeServices(nil, views, nil) {
+		got[s.Key] = new(reading.Names).MissesCalls(s.Key, s.Ports[0])
+	}
+	if diff := cmp.Diff(map[string]bool{"sw/filer": false, "sw/filer-client": true}, got); diff != "" {
+		t.Errorf("ports that miss calls (-want +got):\n%s", diff)
 	}
 }
 

@@ -91,9 +91,10 @@ func (n *Names) RenameServer(f traffic.Flow) string {
 	return cmp.Or(n.byPort[traffic.Flow{Service: f.Service, Port: f.Port}], n.Rename(f.Service))
 }
 
-// MissesCalls reports whether the calls to a service's port may count under a ServiceAccount, even after RenameServer.
+// MissesCalls reports whether the calls to a service's port may count under another Service, or under a ServiceAccount even
+// after RenameServer.
 func (n *Names) MissesCalls(service string, p Port) bool {
-	return p.Headless && p.Protocol == "tcp" && (n == nil || !n.isRenamedTo[newPortKey(service, p.Number)])
+	return p.Shared || p.Headless && p.Protocol == "tcp" && (n == nil || !n.isRenamedTo[newPortKey(service, p.Number)])
 }
 
 // ListUsers returns the workloads that have a ServiceAccount. The result must not be modified.

@@ -110,6 +110,8 @@ type Port struct {
 	Ready    int    `json:"ready"`
 	// Headless is set if clients call the pods by IP, ready or not. Number is then the pods' own port, as in the metrics.
 	Headless bool `json:"headless,omitempty"`
+	// Shared is set if the requests to one of those pods count under another headless Service.
+	Shared bool `json:"shared,omitempty"`
 	// Routed is set if routes decide where all requests go, so that the port itself needs no pods.
 	Routed bool `json:"routed,omitempty"`
 	setting.Summary
