@@ -60,7 +60,7 @@ func TestProposeForComponents(t *testing.T) {
 		}
 	}
 	script := formatScript(t, r.Propose(noon()))
-	for _, want := range []string{"# shop/fs: admits the callers of fs_filer, fs_idle, fs_master;", "'component.dry-run.aether.io/fs_master=", "'dry-run.inbound.aether.io/fs="} {
+	for _, want := range []string{"# shop/fs: admits the callers of fs_filer, fs_idle, fs_master, because nodes with v0.6.0", "'component.dry-run.aether.io/fs_master=", "'dry-run.inbound.aether.io/fs="} {
 		if !strings.Contains(script, want) {
 			t.Errorf("no %q in\n%s", want, script)
 		}
