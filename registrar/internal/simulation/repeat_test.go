@@ -43,8 +43,8 @@ func selectDraw(n uint32) uint32 {
 	return 0
 }
 `},
-		{"runtime/alg.go", "hashkey[i] = uintptr(bootstrapRand())", "hashkey[i] = uintptr(i + 1)"},
-		{"runtime/alg.go", "key[i] = bootstrapRand()", "key[i] = 0x9e3779b97f4a7c15 * uint64(i+1)"},
+		{"internal/runtime/maps/runtime_alg.go", "hashkey[i] = uintptr(bootstrapRand())", "hashkey[i] = uintptr(i + 1)"},
+		{"internal/runtime/maps/runtime_alg.go", "key[i] = bootstrapRand()", "key[i] = 0x9e3779b97f4a7c15 * uint64(i+1)"},
 		{"runtime/select.go", "cheaprandn(uint32(norder + 1))", "selectDraw(uint32(norder + 1))"},
 		{"runtime/time.go", "t.rand = cheaprand()", "t.rand = uint32(getg().bubble.draw())"},
 		// A context's children are canceled in the order in which they were added, not in the order of their
