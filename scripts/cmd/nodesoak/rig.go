@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -205,11 +204,12 @@ func (r *rig) runStep(ctx context.Context, h history, s step) error {
 
 // changePods deletes and starts the step's pods.
 func (r *rig) changePods(ctx context.Context, h history, s step) error {
-	var address netip.Addr
+	var spec node.PodSpec
 	for _, name := range s.stops {
 		ended := r.pods[name]
 		if s.change == addressMoves {
-			address = ended.IP()
+			// The bridge announces no new MAC address, so the callers' ARP entries would hide the pod, with or without the mesh.
+			spec.IP, spec.MAC = ended.IP(), ended.MAC()
 		}
 		h.recordStop(name, time.Now())
 		// Remove the pod from the mesh before its processes exit, as with an orchestrator that announces
@@ -220,15 +220,15 @@ func (r *rig) changePods(ctx context.Context, h history, s step) error {
 		delete(r.pods, name)
 	}
 	for _, next := range s.starts {
-		if err := r.startPod(ctx, h, next, address); err != nil {
+		if err := r.startPod(ctx, h, next, spec); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// startPod starts a pod, at this address if it is valid, and waits until it is healthy.
-func (r *rig) startPod(ctx context.Context, h history, p pod, address netip.Addr) error {
+// startPod starts a pod, with the addresses of spec if it has any, and waits until it is healthy.
+func (r *rig) startPod(ctx context.Context, h history, p pod, spec node.PodSpec) error {
 	ports := p.ports
 	if r.fault == advertise {
 		ports = listServices()[0].declarations[0].ports
@@ -238,10 +238,9 @@ func (r *rig) startPod(ctx context.Context, h history, p pod, address netip.Addr
 		annotations["endpoint.aether.io/port"] = p.port
 	}
 	began := time.Now()
-	added, err := r.cluster.addPod(ctx, r.node, node.PodSpec{
-		Name: p.name, IP: address, Annotations: annotations,
-		Servers: []node.Server{{Container: "app", Listen: []string{"http:8080", p.grpc + ":9090", "tcp:5432"}}},
-	}, p.service)
+	spec.Name, spec.Annotations = p.name, annotations
+	spec.Servers = []node.Server{{Container: "app", Listen: []string{"http:8080", p.grpc + ":9090", "tcp:5432"}}}
+	added, err := r.cluster.addPod(ctx, r.node, spec, p.service)
 	if err != nil {
 		return err
 	}
@@ -310,7 +309,7 @@ func (r *rig) crashNode(ctx context.Context, h history, s step) error {
 		delete(r.pods, name)
 	}
 	for _, next := range s.starts {
-		if err := r.startPod(ctx, h, next, netip.Addr{}); err != nil {
+		if err := r.startPod(ctx, h, next, node.PodSpec{}); err != nil {
 			return err
 		}
 	}
