@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/netip"
 	"os/exec"
 	"syscall"
 	"time"
@@ -60,7 +61,7 @@ func (r *rig) checkDiagnosis(ctx context.Context, round int) error {
 	faults, s := listFaults(), listServices()[0]
 	f, h := faults[round%len(faults)], newHistory()
 	target := pod{declaration: s.declarations[0], name: s.name + "-diagnosed", service: s.name}
-	if err := r.startPod(ctx, h, target, node.PodSpec{}); err != nil {
+	if err := r.startPod(ctx, h, target, netip.Addr{}); err != nil {
 		return err
 	}
 	if err := r.awaitWorking(ctx); err != nil {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -31,6 +32,8 @@ type rig struct {
 	fault string
 
 	pods map[string]*node.Pod // of the services, by name
+	// lastAddress is the address of the pod that started last.
+	lastAddress netip.Addr
 	// callers are the round's client processes, by the service that they call or by their probe.
 	callers  map[string]*node.Process
 	policies policies
@@ -204,12 +207,11 @@ func (r *rig) runStep(ctx context.Context, h history, s step) error {
 
 // changePods deletes and starts the step's pods.
 func (r *rig) changePods(ctx context.Context, h history, s step) error {
-	var spec node.PodSpec
+	var address netip.Addr
 	for _, name := range s.stops {
 		ended := r.pods[name]
 		if s.change == addressMoves {
-			// The bridge announces no new MAC address, so the callers' ARP entries would hide the pod, with or without the mesh.
-			spec.IP, spec.MAC = ended.IP(), ended.MAC()
+			address = ended.IP()
 		}
 		h.recordStop(name, time.Now())
 		// Remove the pod from the mesh before its processes exit, as with an orchestrator that announces
@@ -220,15 +222,30 @@ func (r *rig) changePods(ctx context.Context, h history, s step) error {
 		delete(r.pods, name)
 	}
 	for _, next := range s.starts {
-		if err := r.startPod(ctx, h, next, spec); err != nil {
+		if err := r.startPod(ctx, h, next, address); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// startPod starts a pod, with the addresses of spec if it has any, and waits until it is healthy.
-func (r *rig) startPod(ctx context.Context, h history, p pod, spec node.PodSpec) error {
+// findFreeAddress continues after the last address, as host-local does, so a move makes later pods reuse addresses too. Rejected:
+// leaving this to host-local, whose pods get random MAC addresses. The bridge does not announce them, so the callers' ARP entries
+// would hide the pods, as they do without the mesh.
+func (r *rig) findFreeAddress() netip.Addr {
+	used := map[netip.Addr]bool{}
+	for _, p := range r.pods {
+		used[p.IP()] = true
+	}
+	next := cmp.Or(r.lastAddress, netip.MustParseAddr("10.88.1.0")).Next()
+	for used[next] {
+		next = next.Next()
+	}
+	return next
+}
+
+// startPod starts a pod, at this address if it is valid, and waits until it is healthy.
+func (r *rig) startPod(ctx context.Context, h history, p pod, address netip.Addr) error {
 	ports := p.ports
 	if r.fault == advertise {
 		ports = listServices()[0].declarations[0].ports
@@ -237,10 +254,12 @@ func (r *rig) startPod(ctx context.Context, h history, p pod, spec node.PodSpec)
 	if p.port != "" {
 		annotations["endpoint.aether.io/port"] = p.port
 	}
+	r.lastAddress = cmp.Or(address, r.findFreeAddress())
 	began := time.Now()
-	spec.Name, spec.Annotations = p.name, annotations
-	spec.Servers = []node.Server{{Container: "app", Listen: []string{"http:8080", p.grpc + ":9090", "tcp:5432"}}}
-	added, err := r.cluster.addPod(ctx, r.node, spec, p.service)
+	added, err := r.cluster.addPod(ctx, r.node, node.PodSpec{
+		Name: p.name, IP: r.lastAddress, Annotations: annotations,
+		Servers: []node.Server{{Container: "app", Listen: []string{"http:8080", p.grpc + ":9090", "tcp:5432"}}},
+	}, p.service)
 	if err != nil {
 		return err
 	}
@@ -309,7 +328,7 @@ func (r *rig) crashNode(ctx context.Context, h history, s step) error {
 		delete(r.pods, name)
 	}
 	for _, next := range s.starts {
-		if err := r.startPod(ctx, h, next, node.PodSpec{}); err != nil {
+		if err := r.startPod(ctx, h, next, netip.Addr{}); err != nil {
 			return err
 		}
 	}

@@ -36,8 +36,6 @@ type PodSpec struct {
 	// IP is the IPv4 address to request from the chain, for example to reuse the IP of a deleted pod. If it is
 	// zero, the pod gets the next free address.
 	IP netip.Addr
-	// MAC is the MAC address of a pod with an IP. If it is empty, it is derived from the IP.
-	MAC string
 	// WithoutIPv4 creates a pod with an IPv6 address only.
 	WithoutIPv4 bool
 	// Annotations are passed by the runtime capability.
@@ -157,7 +155,7 @@ func (p *Pod) newRuntimeConf() *libcni.RuntimeConf {
 	if p.Spec.IP.IsValid() {
 		// With a new MAC address, other pods' ARP entries would hide a reused IP for most of a minute.
 		mac := append(net.HardwareAddr{2, 0}, p.Spec.IP.AsSlice()...)
-		rt.Args = append(rt.Args, [2]string{"IP", p.Spec.IP.String()}, [2]string{"MAC", cmp.Or(p.Spec.MAC, mac.String())})
+		rt.Args = append(rt.Args, [2]string{"IP", p.Spec.IP.String()}, [2]string{"MAC", mac.String()})
 	}
 	if !p.Spec.HideAnnotations {
 		annotations := p.Spec.Annotations
@@ -274,16 +272,6 @@ func (p *Pod) IPs() []netip.Addr {
 		addrs = append(addrs, addr.Unmap())
 	}
 	return addrs
-}
-
-// MAC returns the MAC address of the pod's interface.
-func (p *Pod) MAC() string {
-	for _, link := range p.Result.Interfaces {
-		if link.Name == podInterface {
-			return link.Mac
-		}
-	}
-	return ""
 }
 
 // wrapInNsenter returns the command that runs argv inside the pod.
