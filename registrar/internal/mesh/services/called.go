@@ -32,16 +32,11 @@ type Departure struct {
 	IsReused bool
 }
 
-// RememberStoredPods treats the listed pods of headless Services as called, because one can leave while no registrar runs. Call it
-// after applying a stored snapshot.
-func (t *PodTable) RememberStoredPods() {
-	for ip, a := range t.engine.addresses {
-		for _, l := range a.listings {
-			s := t.engine.services[serviceOf(l.slice)]
-			if s != nil && len(s.ClusterIPs) == 0 && l.Pod.Namespace == s.Key.Namespace && (a.called == nil || !l.Terminating) {
-				a.called, t.engine.dirty[ip] = &calledPod{pod: l.Pod, ports: map[uint16]model.ServiceKey{}}, struct{}{}
-			}
-		}
+// rememberListed treats a listed pod of a headless Service as called.
+func (t *PodTable) rememberListed(ip netip.Addr, a *address, l listing) {
+	s := t.engine.services[serviceOf(l.slice)]
+	if s != nil && len(s.ClusterIPs) == 0 && l.Pod.Namespace == s.Key.Namespace && (a.called == nil || !l.Terminating) {
+		a.called, t.engine.dirty[ip] = &calledPod{pod: l.Pod, ports: map[uint16]model.ServiceKey{}}, struct{}{}
 	}
 }
 

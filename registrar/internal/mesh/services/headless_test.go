@@ -165,7 +165,7 @@ func TestReusedAddress(t *testing.T) {
 	t.Parallel()
 	restarted := newEngine()
 	restarted.Apply(newMember().TakeUnsaved())
-	restarted.Pods.RememberStoredPods()
+	restarted.RememberStoredPods()
 	for name, e := range map[string]*Engine{"running": newMember(), "restarted": restarted} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

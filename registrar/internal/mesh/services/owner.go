@@ -12,6 +12,15 @@ type owner struct {
 	uid string
 	// service is nil for a pod.
 	service *model.KubeService
+	// listed is set for a pod that is only known from a stored slice.
+	listed *model.PodRef
+}
+
+// hasAddress reports whether o is still the owner.
+func (o owner) hasAddress(a *address) bool {
+	current := a.findOwner()
+	isPod := current.uid != "" && current.service == nil
+	return current.uid == o.uid || isPod && o.listed != nil && isListedPod(a.records[0].pod, *o.listed)
 }
 
 func (a *address) findOwner() owner {
@@ -37,7 +46,7 @@ func (f formerOwners) remember(ip netip.Addr, a *address) {
 // appendVacated appends the ports of an owner that the address has lost. A pod has port 0.
 func (f formerOwners) appendVacated(to []netip.AddrPort, ip netip.Addr, a *address) []netip.AddrPort {
 	former, ok := f[ip]
-	if !ok || former.uid == a.findOwner().uid {
+	if !ok || former.hasAddress(a) {
 		return to
 	}
 	if former.service == nil {
@@ -49,14 +58,20 @@ func (f formerOwners) appendVacated(to []netip.AddrPort, ip netip.Addr, a *addre
 	return to
 }
 
-// RememberStoredOwners takes the listed mesh pods for the owners of their addresses, because the first records can already be those
-// of their successors. Call it after applying a stored snapshot.
-func (e *Engine) RememberStoredOwners() {
+// rememberListed takes a listed mesh pod for the owner, because the first record can already be that of its successor.
+func (f formerOwners) rememberListed(ip netip.Addr, a *address, l listing) {
+	if l.Meshed && l.Pod.UID != "" && len(a.services) == 0 {
+		f[ip] = owner{uid: l.Pod.UID, listed: &l.Pod}
+	}
+}
+
+// RememberStoredPods notes which pod has each address, because one can leave while no registrar runs. Call it after applying a
+// stored snapshot.
+func (e *Engine) RememberStoredPods() {
 	for ip, a := range e.addresses {
 		for _, l := range a.listings {
-			if l.Meshed && l.Pod.UID != "" && len(a.services) == 0 {
-				e.formerOwners[ip] = owner{uid: l.Pod.UID}
-			}
+			e.formerOwners.rememberListed(ip, a, l)
+			e.Pods.rememberListed(ip, a, l)
 		}
 	}
 }

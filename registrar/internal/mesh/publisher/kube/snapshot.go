@@ -48,8 +48,7 @@ func (p *Publisher) loadSnapshot() error {
 	}
 	p.engine.Apply(s.Batch)
 	p.engine.TakeUnsaved()
-	p.engine.Pods.RememberStoredPods()
-	p.engine.RememberStoredOwners()
+	p.engine.RememberStoredPods()
 	p.engine.SetLabeled(s.Labeled)
 	p.engine.SetHTTPPorts(s.HTTPPorts)
 	p.labeled, p.httpPorts = s.Labeled, s.HTTPPorts

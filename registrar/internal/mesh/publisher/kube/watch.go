@@ -79,7 +79,7 @@ func (p *Publisher) stop() {
 	p.engine.Apply(services.Batch{AllServices: true, AllSlices: true})
 	p.engine.TakeUnsaved()
 	p.snapshot = snapshotState{obsolete: true}
-	p.destinations.used = false
+	p.destinations.used, p.destinations.vacated = false, nil
 	p.destinations.invalidate()
 	p.kickSave.Send()
 	p.kickMap.Send()
