@@ -87,7 +87,7 @@ func (a *Alive) updateElement(keep bool) error {
 		return nil
 	}
 	a.closeLocked()
-	return replaceNotExist(err)
+	return nft.ReplaceNotExist(err, ErrNoTable)
 }
 
 // aliveSet is the set that holds the port of DNS while it is redirected.

@@ -11,14 +11,6 @@ import (
 // Apply adds the table.
 var ErrNoTable = errors.New("table inet " + Table + " is missing")
 
-// replaceNotExist returns ErrNoTable for ENOENT, which is an fs.ErrNotExist. Callers would take that for a deleted pod.
-func replaceNotExist(err error) error {
-	if errors.Is(err, unix.ENOENT) {
-		return ErrNoTable
-	}
-	return err
-}
-
 // MissingError is returned by Verify when something that Apply programmed is missing or was changed. CHECK reports
 // it as CNI code 100.
 type MissingError struct {

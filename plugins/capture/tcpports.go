@@ -133,7 +133,7 @@ func listOurSets(c *nftables.Conn) (map[string]*nftables.Set, error) {
 	}
 	sets, err := c.GetSets(ourTable())
 	if err != nil {
-		return nil, fmt.Errorf("list sets: %w", replaceNotExist(err))
+		return nil, fmt.Errorf("list sets: %w", nft.ReplaceNotExist(err, ErrNoTable))
 	}
 	out := make(map[string]*nftables.Set, len(sets))
 	for _, s := range sets {
@@ -146,7 +146,7 @@ func listOurSets(c *nftables.Conn) (map[string]*nftables.Set, error) {
 func readPorts(c *nftables.Conn, set *nftables.Set) ([]TCPPort, error) {
 	elements, err := c.GetSetElements(set)
 	if err != nil {
-		return nil, fmt.Errorf("list elements of set %s: %w", set.Name, replaceNotExist(err))
+		return nil, fmt.Errorf("list elements of set %s: %w", set.Name, nft.ReplaceNotExist(err, ErrNoTable))
 	}
 	out := make([]TCPPort, 0, len(elements))
 	for _, e := range elements {

@@ -45,7 +45,7 @@ func (c conn) dump(kind netlink.HeaderType, family byte, filter []netlink.Attrib
 func (c conn) listElements(set nftables.Set) ([]nftables.SetElement, error) {
 	elements, err := c.GetSetElements(&set)
 	if err != nil {
-		return nil, fmt.Errorf("list set %s: %w", set.Name, replaceNotExist(err))
+		return nil, fmt.Errorf("list set %s: %w", set.Name, nft.ReplaceNotExist(err, nft.ErrNoObject))
 	}
 	return elements, nil
 }

@@ -34,7 +34,7 @@ func ProbeNode() error {
 	}
 	absent := table{name: absentTable}
 	c.AddRule(absent.toRule(chainTokens, newRule("probe", nft.Accept())))
-	if err := absent.commit(c); !errors.Is(err, errNoObject) {
+	if err := absent.commit(c); !errors.Is(err, nft.ErrNoObject) {
 		return explainRefusal(err)
 	}
 	return nil

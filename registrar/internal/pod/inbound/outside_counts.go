@@ -12,6 +12,7 @@ import (
 
 	"github.com/portolan-mesh/portolan/plugins/capture"
 	"github.com/portolan-mesh/portolan/plugins/connection"
+	"github.com/portolan-mesh/portolan/plugins/nft"
 )
 
 // Destination is a server outside the mesh. The protocol is TCP unless UDP is set.
@@ -78,7 +79,7 @@ func readOutside(c conn, path string, selects func(netip.AddrPort) bool) (t Outs
 	// The counter is created together with the rules, after the sets. Without it, the table counts nothing.
 	overflow, ok := counters[counterOverflow]
 	if !ok {
-		return t, fmt.Errorf("read counter %s: %w", counterOverflow, errNoObject)
+		return t, fmt.Errorf("read counter %s: %w", counterOverflow, nft.ErrNoObject)
 	}
 	t.Overflow = overflow
 	return t, nil

@@ -11,6 +11,8 @@ import (
 	"github.com/google/nftables/expr"
 	"github.com/google/nftables/userdata"
 	"golang.org/x/sys/unix"
+
+	"github.com/portolan-mesh/portolan/plugins/nft"
 )
 
 // The names of the tables, of the family inet.
@@ -158,20 +160,9 @@ func (t table) queueObjects(c conn) error {
 	return nil
 }
 
-// errNoObject replaces ENOENT from nftables. That error is an fs.ErrNotExist, which callers take for a deleted
-// pod, but it can also mean that the kernel lacks a module.
-var errNoObject = errors.New("the kernel lacks a module, or another process changed the table")
-
-func replaceNotExist(err error) error {
-	if errors.Is(err, unix.ENOENT) {
-		return errNoObject
-	}
-	return err
-}
-
 func (t table) commit(c conn) error {
 	if err := c.Flush(); err != nil {
-		return fmt.Errorf("program table inet %s: %w", t.name, replaceNotExist(err))
+		return fmt.Errorf("program table inet %s: %w", t.name, nft.ReplaceNotExist(err, nft.ErrNoObject))
 	}
 	return nil
 }
@@ -212,7 +203,7 @@ func (t table) remove(c conn) error {
 		return err
 	}
 	c.DelTable(t.toTable())
-	if err := t.commit(c); !errors.Is(err, errNoObject) {
+	if err := t.commit(c); !errors.Is(err, nft.ErrNoObject) {
 		return err
 	}
 	return nil

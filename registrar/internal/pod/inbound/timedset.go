@@ -46,7 +46,7 @@ func (t table) createWithSets(c conn, sets []nftables.Set, collectInterval time.
 		_, err = c.socket.Receive()
 	}
 	if err != nil {
-		return fmt.Errorf("create the sets of table inet %s: %w", t.name, replaceNotExist(err))
+		return fmt.Errorf("create the sets of table inet %s: %w", t.name, nft.ReplaceNotExist(err, nft.ErrNoObject))
 	}
 	return nil
 }
