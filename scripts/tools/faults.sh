@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
 # Checks that the tests detect faults. Any other failure, such as a lab that does not start, does not count.
-# usage: faults.sh [late|mesh|soak|module]...   (default: all)
+# usage: faults.sh [late|mesh|soak|module|texts]...   (default: all)
 #   late: CI fails a run that has failed calls, even if it missed its rate on a busy machine.
 #   mesh: rollout and soak-node report unexpected calls if the mesh has a known bug.
 #   soak: soak reports a wrong route, an unenforced rule, plaintext, a false verdict and a leak.
 #   module: the differential test of streams fails for each of five bugs in Envoy's module.
+#   texts: the module still has the code that those bugs replace. This takes no build, so make lint runs it.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 scratch=$(mktemp -d)
@@ -81,13 +82,16 @@ check_soak() {
     'leak: Registrar: goroutines grew .*'
 }
 
+want_text() { # BUG FILE TEXT
+  grep -qF -- "$3" "registrar/module/$2" || { echo "faults.sh: registrar/module/$2 lacks \"$3\": update the bug \"$1\"" >&2 && exit 2; }
+}
+
 want_difference() { # BUG FILE TEXT NEW SUBTESTS
   local tree=$scratch/module source library found exited=0
   mkdir -p "$tree/bin"
   cp -r --parents registrar/module scripts/tools "$tree"
   ln -sf "$PWD"/bin/rust-* "$tree/bin"
   source=$(< "registrar/module/$2")
-  [[ $source == *"$3"* ]] || { echo "faults.sh: registrar/module/$2 lacks: $3" >&2 && exit 2; }
   echo "${source/"$3"/"$4"}" > "$tree/registrar/module/$2"
   "$tree/scripts/tools/module.sh" build "$tree"
   library=portolan-$(go env GOARCH).so
@@ -101,20 +105,27 @@ want_difference() { # BUG FILE TEXT NEW SUBTESTS
   fi
 }
 
+visit_module_bugs() { # FUNCTION
+  "$1" 'no SO_LINGER' envoy/src/abi/tcp.rs 'i32::from(is_reset)' 'i32::from(is_reset && false)' 'tcp/^reset$'
+  "$1" 'a reset is sent as an end' frames/src/input.rs '(Source::Failed, true)' '(Source::Ended, false)' 'tcp/^reset$'
+  "$1" 'a reset does not wait for unsent data' envoy/src/socket/io.rs '.measure(queue) > 0' '.measure(queue) > 1 << 30' './reset_far_ahead'
+  "$1" 'a failed write closes' frames/src/output.rs 'self.is_closing || !has_last_words' 'true || has_last_words' './early_answer'
+  "$1" 'upgrades do not switch' frames/src/stream.rs 'self.is_guarded || self.is_multiplexed' 'true' 'upgrade/^half-close$'
+}
+
+check_texts() { visit_module_bugs want_text; }
+
 check_module() {
+  check_texts
   scripts/tools/cargo.sh --version > /dev/null # installs the toolchain
-  want_difference 'no SO_LINGER' envoy/src/abi/tcp.rs 'i32::from(is_reset)' 'i32::from(is_reset && false)' 'tcp/^reset$'
-  want_difference 'a reset is sent as an end' frames/src/input.rs '(Source::Failed, true)' '(Source::Ended, false)' 'tcp/^reset$'
-  want_difference 'a reset does not wait for unsent data' envoy/src/socket.rs '.measure(queue) > 0' '.measure(queue) > 1 << 30' './reset_far_ahead'
-  want_difference 'a failed write closes' frames/src/output.rs 'self.is_closing || !has_last_words' 'true || has_last_words' './early_answer'
-  want_difference 'upgrades do not switch' frames/src/stream.rs 'self.is_guarded || self.is_multiplexed' 'true' 'upgrade/^half-close$'
+  visit_module_bugs want_difference
 }
 
 [ $# -gt 0 ] || set -- late mesh soak module
 for part in "$@"; do
   case $part in
-    late | mesh | soak | module) "check_$part" ;;
-    *) echo "faults.sh: unknown part \"$part\": want late, mesh, soak or module" >&2 && exit 2 ;;
+    late | mesh | soak | module | texts) "check_$part" ;;
+    *) echo "faults.sh: unknown part \"$part\": want late, mesh, soak, module or texts" >&2 && exit 2 ;;
   esac
 done
 exit "$status"
