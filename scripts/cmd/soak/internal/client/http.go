@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/json"
@@ -82,6 +83,7 @@ func sendRequest(ctx context.Context, transport *http.Transport, method string, 
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {
 		conn := info.Conn.(datedConn)
 		call.Dialed, call.Connected = conn.dialed, conn.connected
+		call.Sent = cmp.Or(call.Sent, time.Now())
 	}})
 	var body io.Reader = http.NoBody
 	if method == http.MethodPost {

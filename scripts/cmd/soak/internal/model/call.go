@@ -77,6 +77,8 @@ type Call struct {
 	// Dialed and Connected are when the handshake of the call's connection began and ended, which can be long before Begin.
 	// Connected is zero if it is unknown.
 	Dialed, Connected time.Time
+	// Sent is when an HTTP request first got a connection, and otherwise zero.
+	Sent time.Time
 	// Opened is when the first response arrived, or End if none did.
 	Begin, Opened, End time.Time
 

@@ -33,9 +33,7 @@ func (h *History) JudgeCall(c Call) string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	j := newJudge(h, c)
-	for _, backend := range j.listBackends() {
-		j.permitBackend(backend)
-	}
+	j.permitBackends()
 	if slices.ContainsFunc(j.listRoutes(), func(route Value) bool { return listRouteBackends(route, c) == nil }) {
 		j.permit("", NoRoute)
 	}
@@ -49,7 +47,7 @@ func (h *History) JudgeCall(c Call) string {
 		return "the call reached a wrong port"
 	case !j.permitted[outcome{c.Result, c.Pod}]:
 		return "permitted: " + j.formatPermitted()
-	case c.Opened.Sub(c.Begin) > maxLatency && !mayRetry:
+	case c.Opened.Sub(c.Begin) > maxLatency && !mayRetry && !h.mayHaveAwaitedDial(c):
 		return "the response was late"
 	case c.Result == Limited && !mayRetry && !slices.ContainsFunc(j.listBackends(), hasAdmitted):
 		return "the rate limit has not admitted any recent request"
@@ -57,6 +55,17 @@ func (h *History) JudgeCall(c Call) string {
 		return j.judgeIdentity()
 	}
 	return ""
+}
+
+// mayHaveAwaitedDial reports whether a request was late only because a dial may have timed out. Go then sends it on the next
+// connection that becomes idle, whose path can differ from the dial's.
+func (h *History) mayHaveAwaitedDial(c Call) bool {
+	if c.Sent.IsZero() || c.Opened.Sub(c.Sent) > maxLatency {
+		return false
+	}
+	dial := newJudge(h, Call{Request: c.Request, Caller: c.Caller, Dialed: c.Begin, Begin: c.Begin, Opened: c.Sent, End: c.Sent})
+	dial.permitBackends()
+	return dial.permitted[outcome{result: TimedOut}]
 }
 
 // PermitsPlaintext reports whether a pod of a namespace may open a plaintext connection to the target's DialedPod at a time.
@@ -135,6 +144,12 @@ func (j *judge) listBackends() (backends []string) {
 		backends = append(backends, listRouteBackends(route, j.call)...)
 	}
 	return backends
+}
+
+func (j *judge) permitBackends() {
+	for _, backend := range j.listBackends() {
+		j.permitBackend(backend)
+	}
 }
 
 func (j *judge) permitBackend(service string) {

@@ -84,6 +84,20 @@ func TestJudgeCall(t *testing.T) {
 	connect := func(from, to float64) func(*Call) {
 		return func(c *Call) { c.Dialed, c.Connected = at(from), at(to) }
 	}
+	// The request waits from second 100, and then gets a connection from before second 90.
+	reuseAt := func(seconds float64) func(*Call) {
+		return func(c *Call) {
+			fail(NoRoute)(c)
+			c.Dialed, c.Connected, c.Sent, c.Opened, c.End = at(80), at(80), at(seconds), at(104), at(104)
+		}
+	}
+	denyWithLabel := func(label Value) func(scene) {
+		return func(s scene) {
+			s.set(Route, API, OnlyOrders, 0)
+			s.set(Policy, API, OnlyWeb, 0)
+			s.set(Label, Front, label, 90)
+		}
+	}
 	crash := func(node string, from, to float64) func(scene) {
 		return func(s scene) { s.BeginCrash(node, at(from))(at(to)) }
 	}
@@ -133,6 +147,9 @@ func TestJudgeCall(t *testing.T) {
 		{"new policy", setAt(Policy, API, OnlyWeb, 61), nil, permitted},
 		{"ignored policy", setAt(Policy, API, OnlyWeb, 59), nil, unexpected},
 		{"timeout at a policy", setAt(Policy, API, OnlyWeb, 0), fail(TimedOut), unexpected},
+		{"wait for a direct dial that a policy drops", denyWithLabel(Removed), reuseAt(104), permitted},
+		{"wait for a dial through the mesh", denyWithLabel(Default), reuseAt(104), "late"},
+		{"late response after such a wait", denyWithLabel(Removed), reuseAt(101), "late"},
 		{"limit of another caller", setAt(Limit, API, Generous, 0), fail(Limited), unexpected},
 		{"limit that admits nothing", setAt(Limit, API, SlowGuest, 0), fail(Limited), "has not admitted"},
 		{"limit after an admitted request", func(s scene) {
